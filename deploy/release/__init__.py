@@ -6,5 +6,4 @@ distribution  sdist and wheel
 protos        the .proto files and their descriptors, taken from the wheel
 image         the container image, with that wheel in it
 sbom          the list of the packages in that image
-previous      renews tests/previous: `make previous`
 """

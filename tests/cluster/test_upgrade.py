@@ -1,4 +1,4 @@
-"""Row 57: the last release and this checkout as processes: in one cluster, and on the same directories."""
+"""Row 57: the newest release and this checkout as processes: in one cluster, and on the same directories."""
 
 from __future__ import annotations
 
@@ -10,17 +10,19 @@ from quorumlog.client import Client, QuorumlogError
 from quorumlog.node.__main__ import EXIT_CANNOT_START
 from tests.cluster.load import Load, check_replica
 from tests.conftest import StartCluster
-from tests.previous import shop
-from tests.previous.build import Build, next_build, previous_build
+from tests.previous import COMMITS, shop
+from tests.previous.build import Build, next_build, released_build
 from tests.support.nodes import NodeCluster, NodeProcess
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.integration
 
 TOPIC = "events"
 
 
 @pytest.fixture(scope="module")
-def old(tmp_path_factory: pytest.TempPathFactory) -> Build:
-    return previous_build(tmp_path_factory.mktemp("previous"))
+def old() -> Build:
+    return released_build(COMMITS[-1])
 
 
 @pytest.fixture(scope="module")

@@ -1,9 +1,12 @@
-"""The last release: its wheel and the descriptors of its .proto files. `make previous` renews both.
+"""The releases that this checkout must stay compatible with (docs/releases.md).
 
-Renew them only after a release. A test that fails against them has found a break of compatibility.
+Never remove or change a line to make a test pass: a failure against a release is a break of compatibility.
 """
 
-from pathlib import Path
+# The commit of each release, oldest first, and the highest feature level that it supports.
+RELEASES = {
+    "e65d860ee004e2909b336af37805a03a270389ea": 1,
+    "35a39b74bb27d303cdc70f958a340e1b05c355b5": 2,
+}
 
-(WHEEL,) = Path(__file__).parent.glob("*.whl")
-DESCRIPTORS = Path(__file__).with_name("descriptors.binpb")
+COMMITS = [commit[:7] for commit in RELEASES]  # short, for the names of tests

@@ -2,33 +2,47 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import subprocess
 import sys
+import tempfile
 import zipfile
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
-from quorumlog.machine.feature_level import NEWEST_LEVEL
-from tests.previous import WHEEL
+import pytest
+
+from deploy.release.distribution import build_wheel
+from deploy.release.source import TOP
+from quorumlog.machine import feature_level
+from tests.previous import RELEASES
 from tests.support.waiting import UNIT_S
 
-_IMPORT = "from quorumlog.machine import feature_level"
+REQUIRE_RELEASES = "QUORUMLOG_REQUIRE_RELEASES"
+CACHE = TOP / "build" / "releases"
+
+_ISOLATION = Path(__file__).with_name("isolation")
+_ZIP_EPOCH = 315_532_800  # 1980, the earliest time that a wheel can store
 
 
+@dataclass(frozen=True, slots=True)
 class Build:
-    """The modules in `directory` take precedence over those of the checkout."""
+    """The modules in `path` take precedence over those of the checkout."""
 
-    def __init__(self, directory: Path) -> None:
-        self.environment: Mapping[str, str] = {
-            "PYTHONPATH": str(directory),
+    level: int  # the highest feature level that it supports
+    source: Path = TOP  # has its docs/ and examples/
+    path: tuple[Path, ...] = ()
+
+    @property
+    def environment(self) -> Mapping[str, str]:
+        """The variables that make a Python process, and its children, run this build."""
+        return {
+            "PYTHONPATH": os.pathsep.join(map(str, self.path)),
             "PYTHONSAFEPATH": "1",  # or the working directory, the checkout, would come first
             "PYTHONDONTWRITEBYTECODE": "",  # nodes start many times
         }
-        said = self.python("-c", f"{_IMPORT}; print(feature_level.NEWEST_LEVEL, feature_level.__file__)")
-        level, _, file = said.strip().partition(" ")
-        self.level = int(level)
-        self.origin = Path(file)
 
     def python(self, *arguments: str) -> str:
         """Run the interpreter with this build, and return its output."""
@@ -43,19 +57,49 @@ class Build:
         return done.stdout
 
 
-def previous_build(directory: Path) -> Build:
-    """Unpack the wheel of the last release."""
-    with zipfile.ZipFile(WHEEL) as wheel:
-        wheel.extractall(directory)
-    build = Build(directory)
-    assert build.origin.is_relative_to(directory), f"the checkout hides the wheel: {build.origin}"
-    return build
+CHECKOUT = Build(feature_level.NEWEST_LEVEL)
+
+
+def released_build(commit: str) -> Build:
+    """Return the release with this full or abbreviated hash. The first call builds it into CACHE.
+
+    Without the commit in the git history the test is skipped, or fails if QUORUMLOG_REQUIRE_RELEASES=1.
+    """
+    (commit,) = (each for each in RELEASES if each.startswith(commit))
+    directory = CACHE / commit
+    if not directory.exists():
+        _require(commit)
+        CACHE.mkdir(parents=True, exist_ok=True)
+        with (CACHE / f"{commit}.lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)  # another pytest worker may be building it
+            if not directory.exists():
+                _build(commit, directory)
+    return Build(RELEASES[commit], directory / "source", (directory / "wheel", _ISOLATION))
 
 
 def next_build(directory: Path, previous: Build) -> Build:
     """Return this checkout. While it has no higher feature level than the release, it gets an empty one."""
-    level = max(NEWEST_LEVEL, previous.level + 1)
-    (directory / "sitecustomize.py").write_text(f"{_IMPORT}\nfeature_level.NEWEST_LEVEL = {level}\n")
-    build = Build(directory)
-    assert build.level == level
-    return build
+    level = max(CHECKOUT.level, previous.level + 1)
+    patch = f"import {feature_level.__name__} as module\nmodule.NEWEST_LEVEL = {level}\n"
+    (directory / "sitecustomize.py").write_text(patch)
+    return Build(level, path=(directory,))
+
+
+def _require(commit: str) -> None:
+    if subprocess.run(["git", "cat-file", "-e", commit], cwd=TOP, capture_output=True).returncode:
+        problem = f"release {commit[:7]} is not in the git history: use a full clone (git fetch --unshallow)"
+        if os.environ.get(REQUIRE_RELEASES) == "1":
+            pytest.fail(f"{problem}; {REQUIRE_RELEASES}=1 requires it")
+        pytest.skip(problem)
+
+
+def _build(commit: str, directory: Path) -> None:
+    """The directory appears by a rename, so an interrupted build is never mistaken for a complete one."""
+    with tempfile.TemporaryDirectory(dir=directory.parent) as work:
+        archive, built = Path(work, "source.tar.gz"), Path(work, "built")
+        command = ["git", "archive", "--prefix=source/", f"--output={archive}", commit]
+        subprocess.run(command, cwd=TOP, check=True)
+        with zipfile.ZipFile(build_wheel(archive, _ZIP_EPOCH)) as wheel:
+            wheel.extractall(built / "wheel")
+        subprocess.run(["tar", "-xf", archive, "source/docs", "source/examples"], cwd=built, check=True)
+        built.rename(directory)

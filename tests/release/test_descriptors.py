@@ -1,4 +1,4 @@
-"""No name, number or type of the last release has changed, on the wire or on disk."""
+"""No name, number or type of a release has changed, on the wire or on disk."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from grpc_tools import protoc
 
-from deploy.release.protos import compile_descriptors
-from tests.previous import DESCRIPTORS, WHEEL
+import quorumlog.proto
+from tests.previous import COMMITS
+from tests.previous.build import released_build
 from tests.release.compatibility import breaks
-from tests.support.wheel import TOP
 
 SAMPLE = """
 syntax = "proto3";
@@ -39,23 +39,38 @@ def compiled(folder: Path, output: Path) -> FileDescriptorSet:
     return FileDescriptorSet.FromString(output.read_bytes())
 
 
-def breaks_of_edit(old: str, new: str, folder: Path) -> list[str]:
+def edited(old: str, new: str, folder: Path) -> FileDescriptorSet:
     assert old in SAMPLE
-    versions = []
-    for text in (SAMPLE, SAMPLE.replace(old, new)):
-        (folder / "shop.proto").write_text(text)
-        versions.append(compiled(folder, folder / "set"))
-    return breaks(*versions)
+    (folder / "shop.proto").write_text(SAMPLE.replace(old, new))
+    return compiled(folder, folder / "set")
 
 
-def test_the_checkout_is_compatible_with_the_last_release(tmp_path: Path) -> None:
-    released = FileDescriptorSet.FromString(DESCRIPTORS.read_bytes())
-    assert breaks(released, compiled(TOP / "proto", tmp_path / "set")) == []
+def breaks_of_edit(old: str, new: str, folder: Path) -> list[str]:
+    return breaks(edited(old, old, folder), edited(old, new, folder))
 
 
-def test_the_kept_descriptors_are_those_of_the_kept_wheel() -> None:
-    kept, made = map(FileDescriptorSet.FromString, (DESCRIPTORS.read_bytes(), compile_descriptors(WHEEL)))
-    assert breaks(kept, made) + breaks(made, kept) == []
+@pytest.mark.integration
+@pytest.mark.parametrize("commit", COMMITS)
+def test_the_checkout_is_compatible_with_a_release(commit: str, tmp_path: Path) -> None:
+    *earlier, released = (
+        compiled(released_build(each).path[0] / "quorumlog" / "proto", tmp_path / "set")
+        for each in COMMITS[: COMMITS.index(commit) + 1]
+    )
+    today = compiled(Path(quorumlog.proto.__file__).parent, tmp_path / "set")
+    assert breaks(released, today, earlier) == []
+
+
+@pytest.mark.parametrize(
+    ("field", "is_break"),
+    [("bool paid = 7", False), ("uint32 paid = 7", True), ("bool open = 7", True), ("reserved 8", True)],
+)
+def test_a_reserved_number_returns_only_as_an_earlier_release_defined_it(
+    field: str, is_break: bool, tmp_path: Path
+) -> None:
+    first, second, today = (
+        edited("reserved 7", each, tmp_path) for each in ("bool paid = 7", "reserved 7", field)
+    )
+    assert bool(breaks(second, today, [first])) == is_break
 
 
 @pytest.mark.parametrize(
