@@ -55,6 +55,7 @@ class Method(StrEnum):
     DESCRIBE_ACCESS = f"/{CLUSTER_SERVICE}/DescribeAccess"
     CHECK_ACCESS = f"/{CLUSTER_SERVICE}/CheckAccess"
     SET_SETTING = f"/{CLUSTER_SERVICE}/SetSetting"
+    SET_SYNC_POLICY = f"/{CLUSTER_SERVICE}/SetSyncPolicy"  # deprecated
     DESCRIBE_SETTINGS = f"/{CLUSTER_SERVICE}/DescribeSettings"
     ADD_MEMBER = f"/{CLUSTER_SERVICE}/AddMember"
     REMOVE_MEMBER = f"/{CLUSTER_SERVICE}/RemoveMember"

@@ -246,6 +246,7 @@ class Reader:
             high_watermark=place.partition.next_offset,
             start_offset=place.partition.start_offset,
             token=token_at(self._machine, self._machine.applied_index),
+            applied_index=self._machine.applied_index,
             next_offset=selected.next_offset if selected.hidden else selected.gap_end,
             deletes_since=self._deletes_since(selected),
         ).SerializeToString()

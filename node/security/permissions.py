@@ -83,6 +83,7 @@ PERMISSIONS: Final[dict[str, Permission]] = {
     "/quorumlog.v1.Cluster/DescribeAccess": _of(Scope.CLUSTER, ADMIN),
     "/quorumlog.v1.Cluster/CheckAccess": Permission(Scope.OPEN),  # the service asks if it is about another
     "/quorumlog.v1.Cluster/SetSetting": _change(Scope.CLUSTER, ADMIN),
+    "/quorumlog.v1.Cluster/SetSyncPolicy": _change(Scope.CLUSTER, ADMIN),
     "/quorumlog.v1.Cluster/SetQuota": _change(Scope.CLUSTER, ADMIN),
     "/quorumlog.v1.Cluster/ListQuotas": _of(Scope.CLUSTER, ADMIN),
     "/quorumlog.v1.Cluster/DescribeSettings": _of(Scope.CLUSTER, ADMIN),

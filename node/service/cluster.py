@@ -177,7 +177,9 @@ class ClusterService:
 
     def _members(self, raft_index: int) -> bytes:
         return service_pb2.MembersResponse(
-            members=sorted_members(self._consensus.members), token=token_at(self._machine, raft_index)
+            members=sorted_members(self._consensus.members),
+            token=token_at(self._machine, raft_index),
+            raft_index=raft_index,
         ).SerializeToString()
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
 from typing import TypeAlias
 
 from quorumlog.node.raft_group.freshness import WAIT_S
@@ -48,7 +47,7 @@ class FetchService:
         request = parse(service_pb2.FetchRequest, raw)
         require_topic(call.caller, self._machine, request.topic)
         deadline = deadline_of(call, WAIT_S)
-        await self._freshness.reached(request.consistency, self._asked(request.after), deadline)
+        await self._freshness.reached(request.consistency, self._asked(request), deadline)
         place = await self._place(request, request.partition, deadline)
         max_bytes = min(bounded_bytes(request.max_bytes), call.share())
         loop = asyncio.get_running_loop()
@@ -77,7 +76,7 @@ class FetchService:
         request = parse(service_pb2.ConsumeRequest, raw)
         call.caller.require(request.topic)
         deadline = deadline_of(call, WAIT_S)
-        await self._freshness.reached(request.consistency, self._asked(request.after), deadline)
+        await self._freshness.reached(request.consistency, self._asked(request), deadline)
         place = await self._place(request, request.partition, deadline)
         most_bytes = bounded_bytes(request.max_bytes)
         max_bytes = min(FIRST_BYTES, most_bytes)
@@ -108,15 +107,17 @@ class FetchService:
         if len(request.queries) > MAX_QUERIES:
             raise Refusal(Reason.BAD_REQUEST, f"queries: at most {MAX_QUERIES}, got {len(request.queries)}")
         deadline = deadline_of(call, WAIT_S)
-        await self._freshness.reached(request.consistency, self._asked(request.after), deadline)
+        await self._freshness.reached(request.consistency, self._asked(request), deadline)
         numbers = [query.partition for query in request.queries]
         place_of = {number: await self._place(request, number, deadline) for number in set(numbers) or {0}}
         answers = [self._locate(place_of[query.partition], query) for query in request.queries]
-        token = token_at(self._machine, self._machine.applied_index)
-        return service_pb2.ListOffsetsResponse(answers=answers, token=token).SerializeToString()
+        applied_index = self._machine.applied_index
+        return service_pb2.ListOffsetsResponse(
+            answers=answers, token=token_at(self._machine, applied_index), applied_index=applied_index
+        ).SerializeToString()
 
-    def _asked(self, after: Collection[bytes]) -> int:
-        return raft_index_after(self._machine, after)
+    def _asked(self, request: _Read) -> int:
+        return max(raft_index_after(self._machine, request.after), request.min_raft_index)
 
     async def _place(self, request: _Read, partition: int, deadline: Deadline) -> Place:
         def look() -> Place:

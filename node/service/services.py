@@ -142,6 +142,7 @@ class Services:
             "/quorumlog.v1.Cluster/DescribeAccess": self.access.describe,
             "/quorumlog.v1.Cluster/CheckAccess": self.access.check,
             "/quorumlog.v1.Cluster/SetSetting": self.settings.set,
+            "/quorumlog.v1.Cluster/SetSyncPolicy": self.settings.set_sync_policy,
             "/quorumlog.v1.Cluster/SetQuota": self.quotas.set,
             "/quorumlog.v1.Cluster/ListQuotas": self.quotas.list,
             "/quorumlog.v1.Cluster/DescribeSettings": self.settings.describe,

@@ -204,8 +204,10 @@ class TopicService:
             for topic in self._machine.topics.by_name()
             if call.caller.sees(topic.name) and not topic.name.startswith(PREFIX)
         ]
-        token = token_at(self._machine, self._machine.applied_index)
-        return service_pb2.ListTopicsResponse(topics=topics, token=token).SerializeToString()
+        applied_index = self._machine.applied_index
+        return service_pb2.ListTopicsResponse(
+            topics=topics, token=token_at(self._machine, applied_index), applied_index=applied_index
+        ).SerializeToString()
 
     async def measure(self, raw: bytes, call: Call) -> bytes:
         """Return how much of a topic this node stores, and from when to when."""
@@ -225,7 +227,7 @@ class TopicService:
     async def _fresh(
         self, request: service_pb2.DescribeTopicRequest | service_pb2.ListTopicsRequest, deadline: Deadline
     ) -> None:
-        asked = raft_index_after(self._machine, request.after)
+        asked = max(raft_index_after(self._machine, request.after), request.min_raft_index)
         await self._freshness.applied(asked, deadline)
         await self._freshness.reached(request.consistency, asked, deadline)
 
@@ -234,7 +236,7 @@ class TopicService:
 
     def _answer(self, topic: service_pb2.TopicDescription, raft_index: int) -> bytes:
         token = token_at(self._machine, raft_index)
-        return service_pb2.TopicResponse(topic=topic, token=token).SerializeToString()
+        return service_pb2.TopicResponse(topic=topic, token=token, raft_index=raft_index).SerializeToString()
 
     async def _submit(
         self, method: str, raw: bytes, call: Call, apply: Callable[[float], Awaitable[bytes]]

@@ -90,6 +90,7 @@ _NUMBERED: Final = (
     Method.CHECK_ACCESS,
     Method.DIAGNOSE,
     Method.USE_KEY,
+    Method.SET_SYNC_POLICY,
 )
 METHODS: Final = {number: str(method) for number, method in enumerate(_NUMBERED)}
 NUMBERS: Final = {method: number for number, method in METHODS.items()}

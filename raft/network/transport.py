@@ -449,6 +449,7 @@ class Transport:
                 durable_index=identity.durable_index,
                 birth_id=identity.birth_id,
                 feature_level_max=identity.feature_level,
+                client_address=config.client_address,
                 listeners=[Listener(name=name, address=at) for name, at in config.listeners.items()],
             ),
         )

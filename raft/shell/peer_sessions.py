@@ -69,6 +69,8 @@ class PeerSessions:
         self.connected.add(peer_id)
         self._heard.discard(peer_id)
         self.listeners[peer_id] = {each.name: each.address for each in hello.listeners}
+        if hello.client_address:  # a node of the first release sends no listeners
+            self.listeners[peer_id].setdefault("client", hello.client_address)
         self._happened(lambda: self._replica.peer_connected(peer_id, session, identity))
 
     def session_closed(self, peer_id: str, session: int) -> None:

@@ -43,10 +43,14 @@ class ProducerService:
                 again=request.again,
             )
             operation = entry_pb2.Operation(open_producer=opening)
-            _, opened = await run_alone(self._raft_group, operation, left_s)
+            committed, opened = await run_alone(self._raft_group, operation, left_s)
             assert isinstance(opened, ProducerOpened), f"the result of an opening is not {opened!r}"
             response = service_pb2.OpenProducerResponse(
-                producer_id=opened.producer_id, epoch=opened.epoch, mark=opened.mark, raft_group=RAFT_GROUP
+                producer_id=opened.producer_id,
+                epoch=opened.epoch,
+                mark=opened.mark,
+                raft_group=RAFT_GROUP,
+                raft_index=committed.index,
             )
             if opened.last is not None:
                 response.last_epoch, response.last_number = opened.last.epoch, opened.last.number

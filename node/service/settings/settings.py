@@ -63,6 +63,21 @@ class SettingsService:
         left_s = call.time_left_s(self._config.limits.produce_timeout_s)
         return await self._router.submit(Write(Method.SET_SETTING, raw, call, left_s, apply))
 
+    async def set_sync_policy(self, raw: bytes, call: Call) -> bytes:
+        """Replicate the setting `log.sync`: the deprecated form of `set`."""
+        request = parse(service_pb2.SetSyncPolicyRequest, raw)
+        names = {number: name for name, number in _POLICIES.items()}
+        value = names.get(request.policy, str(request.policy))
+        audit_request(call.caller, service_pb2.SetSettingRequest(key=SYNC, value=value))
+        operation = self._operation(SYNC, value)
+
+        async def apply(left_s: float) -> bytes:
+            committed, _ = await run_alone(self._raft_group, operation, left_s)
+            return service_pb2.SetSyncPolicyResponse(raft_index=committed.index).SerializeToString()
+
+        left_s = call.time_left_s(self._config.limits.produce_timeout_s)
+        return await self._router.submit(Write(Method.SET_SYNC_POLICY, raw, call, left_s, apply))
+
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """List the replicated settings, and those of this node's configuration."""
         parse(service_pb2.DescribeSettingsRequest, raw)
