@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
 
 import click
 
 from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, command
+from quorumlog.proto.child import python_child
 
 
 @command("accept-directory", example='quorumlog accept-directory /var/lib/quorumlog --because "a new disk"')
@@ -30,5 +30,5 @@ def accept_directory(options: Options) -> int:
     the cluster and add it again.
     """
     # In a process of its own: the command imports nothing of the node.
-    arguments = ["-m", "quorumlog.node.accept", options.directory, "--because", options.because]
-    os.execv(sys.executable, [sys.executable, *arguments])
+    child = python_child("quorumlog.node.accept", options.directory, "--because", options.because)
+    os.execve(child.command[0], child.command, child.environment)

@@ -30,6 +30,7 @@ from quorumlog.command.terminal.output import (
 )
 from quorumlog.command.terminal.standard_files import open_standard_files
 from quorumlog.command.terminal.whole_output import write_wholly
+from quorumlog.proto.child import python_child
 
 OK = 0
 FAILED = 1
@@ -155,7 +156,8 @@ def build_parser() -> CommandTable:
 
 def _serve(arguments: Sequence[str]) -> NoReturn:
     # In a process of its own: the command imports nothing of the node.
-    os.execv(sys.executable, [sys.executable, "-m", "quorumlog.node", *arguments])
+    child = python_child("quorumlog.node", *arguments)
+    os.execve(child.command[0], child.command, child.environment)
 
 
 @command(

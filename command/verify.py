@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from typing import TYPE_CHECKING
 
 import click
@@ -15,6 +14,7 @@ from quorumlog.command.shell.numbers import real
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, command
 from quorumlog.command.terminal.output import complain, counted, print_structured, print_table, say, sized
+from quorumlog.proto.child import python_child
 
 if TYPE_CHECKING:
     from quorumlog.client.comparing import Comparison
@@ -70,8 +70,10 @@ def _check_directory(options: Options) -> int:
     is_text = options.output in ("text", "wide")
     # In a process of its own: the command imports nothing of the node. In a session of its own: Ctrl-C
     # reaches only this process, which ends the other without a traceback.
+    child = python_child("quorumlog.node.verify", options.directory, *([] if is_text else ["--json"]))
     done = subprocess.run(
-        [sys.executable, "-m", "quorumlog.node.verify", options.directory, *([] if is_text else ["--json"])],
+        child.command,
+        env=child.environment,
         stdout=subprocess.PIPE,
         text=True,
         start_new_session=True,

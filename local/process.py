@@ -7,12 +7,12 @@ import json
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.local.addresses import Addresses
+from quorumlog.proto.child import python_child
 from quorumlog.proto.extras import require
 
 _LOG_LINES_SHOWN = 15
@@ -26,7 +26,7 @@ if sys.platform == "linux":
     ctypes.CDLL(None).prctl(1, signal.SIGKILL)
 if os.getppid() != int(sys.argv[1]):
     sys.exit("the process that started it died first")
-os.execv(sys.executable, [sys.executable, *sys.argv[2:]])
+os.execv(sys.argv[2], sys.argv[2:])
 """
 
 
@@ -101,15 +101,16 @@ class NodeProcess:
         """
         require("server", "a node")
         assert not self.is_running, f"{self.node_id} is running already"
-        command = [sys.executable, "-I", "-S", "-c", _LAUNCHER, str(os.getpid())]
+        child = python_child("quorumlog.node", "--config", str(self.config))
+        launcher = [child.command[0], "-I", "-S", "-c", _LAUNCHER, str(os.getpid())]
         with self.log.open("ab") as log:
             self._log_start = log.tell()
             self._process = subprocess.Popen(
-                [*command, "-m", "quorumlog.node", "--config", str(self.config)],
+                [*launcher, *child.command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env={**_environment(), **self.environment},
+                env={**_without_settings(child.environment), **self.environment},
                 start_new_session=True,
             )
         self._may_end = self.is_paused = False
@@ -175,6 +176,6 @@ def end_of_log(log: Path) -> str:
     return "\n  ".join([f"the end of {log}:", *lines])
 
 
-def _environment() -> dict[str, str]:
-    """Return this process's environment without QUORUMLOG_*, which would override the configuration file."""
-    return {name: value for name, value in os.environ.items() if not name.startswith("QUORUMLOG_")}
+def _without_settings(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment without QUORUMLOG_*, which would override the configuration file."""
+    return {name: value for name, value in environment.items() if not name.startswith("QUORUMLOG_")}

@@ -8,7 +8,6 @@ import random
 import resource
 import shutil
 import subprocess
-import sys
 import time
 from collections.abc import Sequence
 from dataclasses import replace
@@ -19,6 +18,7 @@ from bench.measure import Sample
 from bench.result import Result
 from bench.run import Run
 from quorumlog.proto.batch import encode_columns
+from quorumlog.proto.child import python_child
 from quorumlog.storage.archive.order import Condensed, CondenseOrder
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
 from quorumlog.storage.files import OsFiles
@@ -82,9 +82,11 @@ def _write(group: Path, keys: int) -> CondenseOrder:
 
 def _condense(group: Path, order: CondenseOrder, size: int) -> Sample:
     """Carry out an order as a node does, and remove what came of it."""
+    child = python_child("quorumlog.storage.archive", str(group), str(_UNLIMITED))
     began = time.perf_counter()
     with subprocess.Popen(
-        [sys.executable, "-m", "quorumlog.storage.archive", str(group), str(_UNLIMITED)],
+        child.command,
+        env=child.environment,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

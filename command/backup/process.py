@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 import time
 from typing import Any
 
 from quorumlog.command.terminal.output import complain, sized
+from quorumlog.proto.child import python_child
 
 LINE_EVERY_S = 5.0
 END_S = 10.0
@@ -20,9 +20,11 @@ class BackupFailed(Exception):
 
 def run_job(**job: Any) -> Any:
     """Do a job of quorumlog.backup and return its result. Raises BackupFailed."""
+    child = python_child("quorumlog.backup")
     # In a session of its own: Ctrl-C reaches only this process, which ends the other without a traceback.
     process = subprocess.Popen(
-        [sys.executable, "-m", "quorumlog.backup"],
+        child.command,
+        env=child.environment,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

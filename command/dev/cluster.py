@@ -9,7 +9,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -20,6 +19,7 @@ from quorumlog.command.dev.state import FILE, DevNode, DevState, read_state
 from quorumlog.local.addresses import usual_addresses, usual_or_free_addresses
 from quorumlog.local.cluster import START_TIMEOUT_S
 from quorumlog.local.process import end_of_log
+from quorumlog.proto.child import python_child
 
 LOCK = "lock"
 LOG = "supervisor.log"
@@ -108,9 +108,11 @@ class DevCluster:
 
     def _spawn(self) -> subprocess.Popen[bytes]:
         """Start the supervisor, in a session of its own: it outlives the terminal and its Ctrl-C."""
+        child = python_child("quorumlog.command.dev.supervisor", str(self.directory))
         with (self.directory / LOG).open("ab") as log:
             return subprocess.Popen(
-                [sys.executable, "-m", "quorumlog.command.dev.supervisor", str(self.directory)],
+                child.command,
+                env=child.environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

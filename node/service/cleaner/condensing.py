@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import subprocess
-import sys
 from contextlib import suppress
 from typing import Final
 
+from quorumlog.proto.child import python_child
 from quorumlog.storage.archive.order import EXIT_DAMAGED, Condensed, CondenseOrder
 from quorumlog.storage.archive.writer import mark_of
 from quorumlog.storage.errors import Damaged, StorageError
@@ -29,13 +28,14 @@ async def condense(log: Log, order: CondenseOrder, bytes_per_s: int) -> Condense
     """
     archive = log.archive
     archive.prepare()
+    child = python_child(MODULE, str(archive.directory.path.parent), str(bytes_per_s))
     process = subprocess.Popen(  # noqa: ASYNC220 - within a millisecond or two
-        [sys.executable, "-m", MODULE, str(archive.directory.path.parent), str(bytes_per_s)],
+        child.command,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+        env=child.environment,
     )
     conversing = asyncio.create_task(asyncio.to_thread(_converse, process, order))
     try:
