@@ -237,6 +237,24 @@ async def test_an_outcome_can_be_forgotten(log: AsyncEmbeddedLog, monkeypatch: p
         await tx.outcome()
 
 
+async def test_an_unanswered_question_is_not_a_forgotten_outcome(log, monkeypatch):
+    """Callers repeat outcome() after Unavailable, and take OutcomeUnknown as final."""
+    losses = Losses(log)
+    losses.always = "answer"
+    with pytest.raises(OutcomeUnknown):
+        async with log.transaction(timeout_ms=QUICK_MS) as tx:
+            tx.send("bills", b"perhaps")
+
+    async def lost(target, request, timeout_s):
+        raise errors.Unavailable("connection lost", attempts=[Attempt(target.address, "connection lost")])
+
+    with monkeypatch.context() as patch:
+        patch.setattr(losses, "_call", lost)
+        with pytest.raises(errors.Unavailable):
+            await tx.outcome()
+    assert await tx.outcome()
+
+
 async def test_what_does_not_fit_is_refused_at_once(log: AsyncEmbeddedLog) -> None:
     with pytest.raises(TransactionTooLarge, match="12 MiB"):
         async with log.transaction() as tx:
