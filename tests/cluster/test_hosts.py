@@ -40,11 +40,13 @@ def hosts(
 ) -> Iterator[Hosts]:
     """Three hosts, and one with the command."""
     ensure_base()
-    make_wheels(tmp_path / "wheels", build_wheel(tmp_path / "project"))
+    wheel = build_wheel(tmp_path / "wheels" / "dist")  # pip does not search subdirectories
+    make_wheels(tmp_path / "wheels", wheel)
     with Hosts(docker_engine, ["n1", "n2", "n3"], tmp_path / "wheels") as hosts:
         request.node.stash[SHOWN_ON_FAILURE] = [hosts]
         code, output = hosts.run(
-            "python3 -m venv /opt/own && /opt/own/bin/pip install --quiet 'quorumlog[server,cli]'"
+            "cp -r /wheels/dist . && python3 -m venv /opt/own"
+            f" && /opt/own/bin/pip install --quiet 'dist/{wheel.name}[server,cli]'"
             " && ln -s /opt/own/bin/quorumlog /usr/local/bin"
         )
         assert code == 0, output

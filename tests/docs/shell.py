@@ -1,4 +1,4 @@
-"""Runs the commands of a page as a user would type them: one directory and environment for the page."""
+"""Runs the commands of a page as a user would type them: `cd` and `export` last for the page."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ _TIMEOUT_UNITS = 180  # a machine that is busy takes two minutes to install what
 _ENDING_UNITS = 20
 _PRINTED_MAX = 4_000  # characters of the output, in the report of a failure
 
-# What a command exports is there for those after it.
+# A command's exports and working directory are there for those after it.
 _SCRIPT = """\
 set -eo pipefail
 [ ! -f "$KEPT" ] || . "$KEPT"
-trap 'export -p > "$KEPT"' EXIT
+trap 'export -p > "$KEPT"; pwd > "$KEPT.$$"; mv "$KEPT.$$" "$KEPT.directory"' EXIT
 {command}
 """
 
@@ -60,10 +60,16 @@ class Shell:
     """A directory with its commands; what stays in the background ends with the block."""
 
     def __init__(self, directory: Path, environment: Mapping[str, str]) -> None:
-        self.directory = directory
-        self._environment = {**environment, "KEPT": str(directory.parent / f"{directory.name}.exports")}
+        self._first_directory = directory
+        self._environment = {**environment, "KEPT": f"{directory}.exports"}
         self._background: list[tuple[subprocess.Popen[bytes], Path]] = []
         directory.mkdir(parents=True, exist_ok=True)
+
+    @property
+    def directory(self) -> Path:
+        """The working directory that the last command has left."""
+        kept = Path(f"{self._environment['KEPT']}.directory")
+        return Path(kept.read_text().removesuffix("\n")) if kept.exists() else self._first_directory
 
     def __enter__(self) -> Shell:
         return self
@@ -100,7 +106,7 @@ class Shell:
 
         Returns the file that its output goes to.
         """
-        output = self.directory.parent / f"{self.directory.name}.{len(self._background)}.out"
+        output = Path(f"{self._first_directory}.{len(self._background)}.out")
         with output.open("wb") as file:
             process = subprocess.Popen(
                 ["bash", "-c", _SCRIPT.format(command=command.text)],

@@ -1,6 +1,6 @@
-"""The quickstart, line by line, with a wheel in an environment of its own that knows of no checkout.
+"""The quickstart, line by line, starting in the root of a fresh checkout, and the other ways to install.
 
-The wheel's dependencies come from the package index.
+The dependencies come from the package index.
 """
 
 from __future__ import annotations
@@ -15,10 +15,14 @@ import pytest
 
 from tests.docs.page_run import PageRun
 from tests.docs.pages import DOCS, TOP
-from tests.docs.shell import Shell
-from tests.support.wheel import build_wheel
+from tests.docs.shell import Command, Shell
+from tests.support.wheel import copy_checkout
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(importlib.util.find_spec("ensurepip") is None, reason="needs python3-venv"),
+]
 
 PAGE = DOCS / "quickstart.md"
 
@@ -28,19 +32,35 @@ _KEPT = re.compile(r"HOME|LANG|PIP_.*|SSL_CERT_.*|(https?|no)_proxy|(HTTPS?|NO)_
 
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
-    """What the page asks for: a directory with `dist`, which has the wheel."""
-    page = tmp_path / "page"
-    build_wheel(page / "dist")
-    return page
+    """The root of a checkout, where the page begins."""
+    return copy_checkout(tmp_path / "checkout")
 
 
-@pytest.mark.skipif(importlib.util.find_spec("ensurepip") is None, reason="needs python3-venv")
 def test_the_quickstart_does_what_it_says(directory: Path) -> None:
     with Shell(directory, environment(directory)) as shell:
         run = PageRun(PAGE, shell)
         run.all_blocks()
         installed = (shell.directory / "venv" / "bin" / "quorumlog").read_text()
         assert str(shell.directory) in installed.splitlines()[0], "another quorumlog was run"
+
+
+@pytest.mark.parametrize("way", ["a wheel", "a Git repository"])
+@pytest.mark.slow
+def test_the_other_ways_to_install_work_as_printed(directory: Path, way: str) -> None:
+    (row,) = [
+        each for each in (DOCS / "dependencies.md").read_text().splitlines() if each.startswith(f"| {way}")
+    ]
+    printed = [each.replace("/path/to/checkout", str(directory)) for each in re.findall("`(pip .*?)`", row)]
+    lines = [
+        "git init --quiet && git add . && git -c user.name=a -c user.email=a@example.com commit -qm first",
+        "python3 -m venv ../venv && . ../venv/bin/activate",
+        *printed,
+        'cd .. && pip install "quorumlog[compression]"',
+        "python -c 'import quorumlog.client, zstandard' && quorumlog version",
+    ]
+    with Shell(directory, environment(directory)) as shell:
+        for line in lines:
+            shell.run(Command(0, line, None), way)
 
 
 def environment(directory: Path) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """Hosts: machines with systemd and sshd, as containers of Debian on one network, and one to type commands on.
 
-They find the project and its packages in a directory of wheels, and nothing else of this checkout. systemd
+They find the project's dependencies in a directory of wheels, and nothing else of this checkout. systemd
 needs the control groups of the machine that the containers run on, and the right to mount.
 """
 
@@ -40,7 +40,7 @@ class Hosts:
     """Some hosts, known as `<name>.example`, and one more, `admin`, whose root may log in to each."""
 
     def __init__(self, engine: docker.DockerClient, names: Sequence[str], wheels: Path) -> None:
-        """`wheels` has the project and all that it needs: see `make_wheels`."""
+        """`wheels` has all that the project needs: see `make_wheels`."""
         self.project = f"quorumlog-test-{uuid.uuid4().hex[:8]}"
         self._engine = engine
         self._names = (*names, "admin")
@@ -92,9 +92,10 @@ class Hosts:
 
 
 def make_wheels(directory: Path, project: Path) -> None:
-    """Fill a directory with the wheels of the project and of all that a node needs."""
+    """Fill a directory with the wheels that a node needs. Like PyPI, it does not have the project itself."""
     command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--wheel-dir", str(directory)]
     subprocess.run([*command, f"{project}[server,cli]"], check=True)
+    (directory / project.name).unlink()
 
 
 def _runs_sshd(container: Container) -> bool:

@@ -13,10 +13,14 @@ TOP = Path(__file__).parents[2]
 _LEFT_OUT = (".venv*", ".git", "build", "dist", "*.egg-info", "var", ".*_cache", ".links", "__pycache__")
 
 
+def copy_checkout(target: Path) -> Path:
+    """Copy the checkout as a fresh clone has it, with uncommitted changes."""
+    return Path(shutil.copytree(TOP, target, ignore=shutil.ignore_patterns(*_LEFT_OUT)))
+
+
 def build_wheel(directory: Path) -> Path:
     """Build the wheel into `directory`, which is made, and return its path."""
-    source = directory / "source"
-    shutil.copytree(TOP, source, ignore=shutil.ignore_patterns(*_LEFT_OUT))
+    source = copy_checkout(directory / "source")
     command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", directory, source]
     subprocess.run(command, check=True)
     shutil.rmtree(source)
