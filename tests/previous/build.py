@@ -24,6 +24,7 @@ REQUIRE_RELEASES = "QUORUMLOG_REQUIRE_RELEASES"
 CACHE = TOP / "build" / "releases"
 
 _ISOLATION = Path(__file__).with_name("isolation")
+_KEPT = ("README.md", "docs", "examples", "tests")  # not the packages: only the wheel may supply them
 _ZIP_EPOCH = 315_532_800  # 1980, the earliest time that a wheel can store
 
 
@@ -32,7 +33,7 @@ class Build:
     """The modules in `path` take precedence over those of the checkout."""
 
     level: int  # the highest feature level that it supports
-    source: Path = TOP  # has its docs/ and examples/
+    source: Path = TOP  # has its README, docs, examples and tests
     path: tuple[Path, ...] = ()
 
     @property
@@ -81,6 +82,11 @@ def next_build(directory: Path, previous: Build) -> Build:
     """Return this checkout. While it has no higher feature level than the release, it gets an empty one."""
     level = max(CHECKOUT.level, previous.level + 1)
     patch = f"import {feature_level.__name__} as module\nmodule.NEWEST_LEVEL = {level}\n"
+    return patched_build(directory, patch, level)
+
+
+def patched_build(directory: Path, patch: str, level: int = CHECKOUT.level) -> Build:
+    """Return this checkout, with code that each of its processes runs first."""
     (directory / "sitecustomize.py").write_text(patch)
     return Build(level, path=(directory,))
 
@@ -101,5 +107,5 @@ def _build(commit: str, directory: Path) -> None:
         subprocess.run(command, cwd=TOP, check=True)
         with zipfile.ZipFile(build_wheel(archive, _ZIP_EPOCH)) as wheel:
             wheel.extractall(built / "wheel")
-        subprocess.run(["tar", "-xf", archive, "source/docs", "source/examples"], cwd=built, check=True)
+        subprocess.run(["tar", "-xf", archive, *(f"source/{name}" for name in _KEPT)], cwd=built, check=True)
         built.rename(directory)

@@ -12,7 +12,7 @@ from grpc_tools import protoc
 import quorumlog.proto
 from tests.previous import COMMITS
 from tests.previous.build import released_build
-from tests.release.compatibility import breaks
+from tests.release.surfaces.descriptors import breaks
 
 SAMPLE = """
 syntax = "proto3";
