@@ -8,7 +8,8 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -45,17 +46,29 @@ class Build:
             "PYTHONDONTWRITEBYTECODE": "",  # nodes start many times
         }
 
-    def python(self, *arguments: str) -> str:
+    def python(self, *arguments: str, units: float = 120) -> str:
         """Run the interpreter with this build, and return its output."""
         done = subprocess.run(
             [sys.executable, *arguments],
             env={**os.environ, **self.environment},
             capture_output=True,
             text=True,
-            timeout=120 * UNIT_S,
+            timeout=units * UNIT_S,
         )
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
+
+    @contextmanager
+    def running(self, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+        """Start the interpreter with this build and with pipes for stdin and stdout; kill it at the end."""
+        environment, pipe = {**os.environ, **self.environment}, subprocess.PIPE
+        with subprocess.Popen(
+            [sys.executable, "-u", *arguments], env=environment, stdin=pipe, stdout=pipe, text=True
+        ) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
 
 
 CHECKOUT = Build(feature_level.NEWEST_LEVEL)
