@@ -122,7 +122,7 @@ class ResponseBudget:
         while True:
             await asyncio.sleep(_SWEEP_S)
             before_s = loop.time() - self.write_timeout_s
-            overdue = sum(slot.since_s <= before_s for slot in self._slots)
+            overdue = sum(slot.since_s <= before_s and not slot.is_cut for slot in self._slots)
             for _ in range(overdue - _OVERDUE_MAX):
                 self._cut_oldest(before_s)
 

@@ -40,8 +40,9 @@ async def stuck(node: LocalNode, method: str, count: int = 1) -> RawHttp2:
 
 @pytest.fixture
 async def node(start_node: StartNode) -> LocalNode:
-    """A node that does not wait long for its readers, with some records."""
-    node = await start_node(limits__write_timeout="300ms")
+    """A node with some records. Tests shorten its write timeout only once their readers are stuck."""
+    node = await start_node(limits__write_timeout="10m")
+    assert budget_of(node).write_timeout_s == 600
     await node.create("orders")
     await node.produce(batch_of("orders", [bytes(100_000)]))
     return node
@@ -58,6 +59,15 @@ async def until_soon(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.01)
 
 
+async def until_overdue(budget: ResponseBudget, count: int) -> None:
+    """Wait until the transport has held `count` responses for a while, and make them overdue."""
+    time = asyncio.get_running_loop().time
+    await until_soon(
+        lambda: sum(bool(slot.peer) and time() - slot.since_s > 0.4 for slot in budget._slots) >= count
+    )
+    budget.write_timeout_s = 0.3
+
+
 async def test_a_stream_that_is_not_read_ends_and_says_why(node: LocalNode) -> None:
     """Row 45: the status is there when the reader comes back; other readers notice nothing."""
     for _ in range(100):
@@ -66,8 +76,7 @@ async def test_a_stream_that_is_not_read_ends_and_says_why(node: LocalNode) -> N
     first = await stream.read()
     assert first.batches
     budget = budget_of(node)
-    time = asyncio.get_running_loop().time
-    await until_soon(lambda: any(time() - slot.since_s > 0.4 for slot in budget._slots))
+    await until_overdue(budget, 1)
     assert len((await node.fetch("orders", 0)).batches) > 0
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await read_on(stream)
@@ -100,7 +109,7 @@ async def test_what_is_not_taken_counts_until_the_connection_ends(node: LocalNod
     budget = budget_of(node)
     await until_soon(lambda: budget.held_bytes >= 5 * 100_000)
     with contextlib.closing(connection):
-        await asyncio.sleep(0.5)  # beyond the write timeout
+        await until_overdue(budget, 5)
         assert budget.held_bytes >= 5 * 100_000
     await until_soon(lambda: budget.held_bytes == 0)
 
@@ -128,13 +137,31 @@ async def test_too_many_overdue_answers_are_cut_and_a_few_are_left(
     """Row 45: calls without a reader do not use up the limit of concurrent calls."""
     monkeypatch.setattr(module, "_OVERDUE_MAX", 2)
     budget = budget_of(node)
-    connections = [await stuck(node, FETCH) for _ in range(5)]
+    connections = []
+    for _ in range(5):  # one at a time, so that the node takes them in this order
+        connections.append(await stuck(node, FETCH))
+        await until_soon(lambda: len(budget._slots) == len(connections))
+    await until_overdue(budget, 5)
     await until_soon(lambda: len(budget._slots) == 2)
     for connection in connections[:3]:
         assert await asyncio.to_thread(connection.read_until, raw_http2.GOAWAY) is None
     for connection in connections:
         connection.close()
     await until_soon(lambda: not budget._slots)
+
+
+async def test_a_connection_that_is_slow_to_close_costs_no_other(monkeypatch):
+    monkeypatch.setattr(module, "_OVERDUE_MAX", 2)
+    monkeypatch.setattr(module, "_SWEEP_S", 0)
+    budget = ResponseBudget(0, lambda peer: None)
+    slots = [budget.hold(1) for _ in range(3)]
+    for slot in slots:
+        slot.sent_to(lambda: "a peer")
+    sweeping = asyncio.create_task(budget.sweep())
+    for _ in range(10):  # as many sweeps
+        await asyncio.sleep(0)
+    sweeping.cancel()
+    assert [slot.is_cut for slot in slots] == [True, False, False]
 
 
 async def test_without_anybody_to_cut_room_is_waited_for_and_then_refused() -> None:

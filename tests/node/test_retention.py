@@ -12,6 +12,7 @@ from quorumlog.client.base.errors import OffsetOutOfRange
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.locator import Locator
 from quorumlog.client.consumer.starts import StartAt
+from quorumlog.node.raft_group.reader import Reader
 from quorumlog.proto import service_pb2
 from quorumlog.proto.token import NO_TOKEN, Token
 from quorumlog.raft.base.proposal import Proposal
@@ -40,6 +41,21 @@ async def move_start(node: LocalNode, *, drop: bool = True) -> int:
     start: int = topic.partitions[0].start_offset
     assert start > 5
     return start
+
+
+@pytest.fixture
+def overtaken(monkeypatch):
+    """Holds streams at offset 1 until it is set. Flow control would let the node send all records at once."""
+    event, message = asyncio.Event(), Reader.message
+
+    async def held(reader, selected, **options):
+        made = await message(reader, selected, **options)
+        if selected.next_offset == 2:
+            await event.wait()
+        return made
+
+    monkeypatch.setattr(Reader, "message", held)
+    return event
 
 
 def range_in(error: grpc.aio.AioRpcError) -> dict[str, str]:
@@ -88,7 +104,7 @@ async def test_offsets_that_are_looked_up_can_be_read(start_node: StartNode, *, 
 
 
 async def test_an_overtaken_consumer_gets_an_error_and_one_that_is_ahead_goes_on(
-    start_node: StartNode,
+    start_node: StartNode, overtaken: asyncio.Event
 ) -> None:
     """Row 47: while running."""
     node = await started(start_node)
@@ -96,6 +112,7 @@ async def test_an_overtaken_consumer_gets_an_error_and_one_that_is_ahead_goes_on
     assert (await behind.read()).batches[0].base_offset == 0
     assert (await ahead.read()).batches[0].base_offset == 29
     start = await move_start(node)
+    overtaken.set()
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await _read_on(behind)
     assert range_in(caught.value) == {"earliest": str(start), "latest": "30"}
@@ -215,7 +232,9 @@ async def test_a_client_begins_where_the_log_does_unless_it_asked_for_an_offset(
         await consumer.close()
 
 
-async def test_an_overtaken_client_gets_an_error_and_goes_on_after_a_seek(start_node: StartNode) -> None:
+async def test_an_overtaken_client_gets_an_error_and_goes_on_after_a_seek(
+    start_node: StartNode, overtaken: asyncio.Event
+) -> None:
     """Row 47: nothing is skipped silently."""
     node = await started(start_node)
     async with (
@@ -224,6 +243,7 @@ async def test_an_overtaken_client_gets_an_error_and_goes_on_after_a_seek(start_
     ):
         assert (await consumer.getone()).offset == 0
         earliest = await move_start(node)
+        overtaken.set()
         with pytest.raises(OffsetOutOfRange) as caught:
             await _read_on_with(consumer)
         assert caught.value.earliest == earliest
