@@ -3,6 +3,7 @@
     mutant.py    one planted bug: a file, a function, a text in it and what stands there instead
     catalogue.py all of them
     workshop.py  a copy of this checkout, in which one mutant at a time is planted and judged
+    progress.py  which of them the current pass has judged
     __main__.py  `make mutants`
 
 A mutant that one side cannot see says why (`unseen`). test_mutants.py, a unit test, checks that every mutant

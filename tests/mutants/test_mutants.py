@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import ast
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.mutants.catalogue import MUTANTS
 from tests.mutants.mutant import CannotPlant, Mutant
-from tests.mutants.workshop import Workshop
+from tests.mutants.progress import Progress
+from tests.mutants.workshop import Unsound, Workshop
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -58,6 +60,19 @@ def test_what_has_moved_is_said(function: str, before: str) -> None:
         _mutant(function, before).planted(SOURCE)
 
 
+def test_a_pass_resumes_after_the_mutants_that_were_noticed(tmp_path):
+    first, second = MUTANTS[:2]
+    Progress(tmp_path / "pass").record(first, "tests")
+    later = Progress(tmp_path / "pass")
+    assert later.has(first, "tests")
+    assert not later.has(first, "runs")
+    assert not later.has(second, "tests")
+    assert not later.has(replace(first, after="changed"), "tests")
+    later.clear()
+    assert not later.has(first, "tests")
+
+
+@pytest.mark.integration
 def test_a_workshop_runs_the_code_of_its_copy(tmp_path: Path) -> None:
     canary = Mutant(
         "canary",
@@ -70,7 +85,12 @@ def test_a_workshop_runs_the_code_of_its_copy(tmp_path: Path) -> None:
     file = ROOT / canary.path
     before = file.read_text("utf-8")
     with Workshop(ROOT, tmp_path) as shop:
-        assert shop.noticed_by_tests(canary) is not None
-        assert shop.is_sound(["tests/proto/test_entry.py"])  # it is as it was
+        assert shop.noticed_by_tests(canary).startswith("tests/proto/test_entry.py::test_")
+        assert shop.noticed_by_tests(replace(canary, after="return None or ")) is None
+        (tmp_path / "checkout" / "tests" / "test_broken.py").write_text("def test_it(): assert 1 == 2")
+        with pytest.raises(Unsound, match="fails without the mutant"):
+            shop.noticed_by_tests(replace(canary, tests=("tests/test_broken.py",)))
+        with pytest.raises(Unsound, match="no test or seed failed"):
+            shop.noticed_by_tests(replace(canary, tests=("tests/missing",)))
     assert file.read_text("utf-8") == before
     assert not any(tmp_path.iterdir())

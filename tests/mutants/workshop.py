@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import importlib.util
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -13,9 +15,16 @@ from types import TracebackType
 from typing import Final, Self
 
 from tests.mutants.mutant import Mutant
+from tests.test_packages import FOLDERS
 
-PACKAGES: Final = ("proto", "storage", "raft", "machine", "node", "client", "command", "embedded", "testing")
+PACKAGES: Final = [folder for folder in FOLDERS if folder != "quorumlog"]
 TIMEOUT_S: Final = 1200.0  # of one side's judging; a mutant that hangs it was noticed
+_HUNG: Final = f"nothing ended within {TIMEOUT_S:g} s"
+_PYTEST: Final = ("-m", "pytest", "--exitfirst", "--quiet", "--tb=line", "-p", "no:cacheprovider")
+
+
+class Unsound(Exception):
+    """Something failed that says nothing about the mutant."""
 
 
 class Workshop:
@@ -48,21 +57,29 @@ class Workshop:
         shutil.rmtree(self._copy, ignore_errors=True)
 
     def noticed_by_tests(self, mutant: Mutant) -> str | None:
-        """Run the tests of the mutant's area with it planted; return what noticed, or None."""
-        command = ["-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", "--tb=line", *mutant.tests]
-        return self._judge(mutant, command)
+        """Run the tests of the mutant's area with it planted; return what noticed. Raises Unsound."""
+        output = self._failure(mutant, [*_PYTEST, *mutant.tests])
+        if output is None or output == _HUNG:
+            return output
+        test = _found(r"^(?:FAILED|ERROR) (tests/.*?)(?: - .*)?$", output)
+        self._check_sound(test, [*_PYTEST, test])
+        return test
 
     def noticed_by_runs(self, mutant: Mutant) -> str | None:
-        """Run the mutant's seeds with it planted; return what noticed, or None."""
+        """Run the mutant's seeds with it planted; return what noticed. Raises Unsound."""
         runs = mutant.runs
-        command = ["-m", "tests.simulation", "--seeds", str(runs.seeds), "--from", str(runs.first), "--stop"]
-        command += ["--nodes", str(runs.nodes), *(["--mix", runs.mix] if runs.mix else [])]
-        return self._judge(mutant, command)
+        command = ["-m", "tests.simulation", "--stop", "--workers", "1", "--nodes", str(runs.nodes)]
+        command += ["--mix", runs.mix] if runs.mix else []
+        output = self._failure(mutant, [*command, "--seeds", str(runs.seeds), "--from", str(runs.first)])
+        if output is None or output == _HUNG:
+            return output
+        violation = _found(r"^(seed \d+ .{0,140})", output)
+        self._check_sound(violation, [*command, "--seeds", "1", "--from", violation.split()[1]])
+        return violation
 
-    def is_sound(self, tests: Sequence[str]) -> bool:
-        """Do these tests pass without a mutant? Otherwise their failures say nothing."""
-        command = ["-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", *sorted(set(tests))]
-        return self._run(command)[0] == 0
+    def _check_sound(self, what: str, command: Sequence[str]) -> None:
+        if self._run(command)[0] != 0:
+            raise Unsound(f"fails without the mutant, too: {what}")
 
     def _check_imports(self) -> None:
         """Raise if the copy's processes would run the code of another checkout."""
@@ -72,20 +89,22 @@ class Workshop:
         if code or len(lines) != len(PACKAGES) or not all(str(self._copy) in line for line in lines):
             raise RuntimeError(f"the copy does not import itself:\n{output}")
 
-    def _judge(self, mutant: Mutant, command: Sequence[str]) -> str | None:
+    def _failure(self, mutant: Mutant, command: Sequence[str]) -> str | None:
+        """Return the output of a command that fails with the mutant planted; None if it passes."""
+        file = self._copy / mutant.path
+        # A bytecode file is matched by its source's size and time in seconds, which a mutant may keep.
+        bytecode = Path(importlib.util.cache_from_source(str(file)))
         source = mutant.plant(self._copy)
         try:
+            bytecode.unlink(missing_ok=True)
             code, output = self._run(command)
         finally:
-            (self._copy / mutant.path).write_text(source, "utf-8")
-        return None if code == 0 else _last_word(output)
+            file.write_text(source, "utf-8")
+            bytecode.unlink(missing_ok=True)
+        return None if code == 0 else output
 
     def _run(self, command: Sequence[str]) -> tuple[int, str]:
-        environment = {
-            **os.environ,
-            "PYTHONPATH": str(self._copy),
-            "PYTHONDONTWRITEBYTECODE": "1",  # a bytecode file is known by its time in seconds
-        }
+        environment = {**os.environ, "PYTHONPATH": str(self._copy)}
         with subprocess.Popen(
             [sys.executable, *command],
             cwd=self._copy,
@@ -99,18 +118,15 @@ class Workshop:
                 output, _ = process.communicate(timeout=TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 os.killpg(process.pid, signal.SIGKILL)
-                return 1, f"nothing ended within {TIMEOUT_S:g} s"
+                return 1, _HUNG
             except BaseException:
                 os.killpg(process.pid, signal.SIGKILL)
                 raise
         return process.returncode, output
 
 
-def _last_word(output: str) -> str:
-    """Return the line that says most about a failure."""
-    lines = [line.strip() for line in output.splitlines() if line.strip()]
-    for start in ("seed ", "FAILED", "ERROR", "E  "):
-        for line in lines:
-            if line.startswith(start):
-                return line[:160]
-    return lines[-1][:160] if lines else "no output"
+def _found(pattern: str, output: str) -> str:
+    match = re.search(pattern, output, re.MULTILINE)
+    if match is None:
+        raise Unsound(f"no test or seed failed, but the command did: {output.strip()[-300:]}")
+    return match[1]
