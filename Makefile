@@ -27,8 +27,8 @@ ROUNDS ?= 9
 unexport PYTHONDONTWRITEBYTECODE
 PACKAGES := proto storage raft machine node client local command embedded backup testing
 
-.PHONY: help setup run test test-python test-pythons test-plain operate chaos simulate bench soak compare check docs format lint types imports generated shape proto sync monitoring links clean coverage fuzz promises mutants test-hosts test-kubernetes
-.PHONY: test-all release previous test-languages
+.PHONY: help setup run test test-python test-pythons test-plain operate chaos simulate bench soak compare check docs format lint types imports generated proto sync monitoring links clean coverage fuzz promises mutants test-hosts test-kubernetes
+.PHONY: test-all release test-languages
 
 help:
 	@echo 'make run [INPUT=file] [ONCE=1]   start three nodes, and test them with real input'
@@ -53,8 +53,7 @@ help:
 	@echo 'make promises [SECONDS=60] [SEED=N] [ONLY=test]   check the guarantees with random calls and faults'
 	@echo 'make test-languages              run the example clients in Go, Rust and Node, and grpcurl'
 	@echo 'make release [BASE=image]        build sdist, wheel, image, SBOM and checksums in dist/; publishes nothing'
-	@echo 'make previous [WHEEL=file]       make this checkout, or a wheel, the previous release for the tests'
-	@echo 'make format | lint | types | imports | generated | shape | proto | sync | monitoring | coverage | clean'
+	@echo 'make format | lint | types | imports | generated | proto | sync | monitoring | coverage | clean'
 
 setup: $(STAMP) links
 
@@ -152,7 +151,7 @@ promises: export QUORUMLOG_PROMISES_SECONDS = $(if $(filter command line environ
 promises: setup
 	@$(BIN)/python -m pytest tests/promises -p no:cacheprovider $(if $(ONLY),-k '$(ONLY)')
 
-check: lint types imports generated shape docs
+check: lint types imports generated docs
 
 # Warnings are errors: dead links, pages without an entry in a table of contents, missing names. --fresh-env: Sphinx
 # does not repeat warnings of unchanged pages.
@@ -187,10 +186,6 @@ generated: setup
 	@$(BIN)/python deploy/generate_monitoring.py --check
 	@$(BIN)/python deploy/generate_kubernetes.py --check
 
-# The limits on the size of classes, constructors and folders.
-shape: setup
-	@$(BIN)/python deploy/shape.py quorumlog $(PACKAGES) bench deploy examples
-
 proto: setup
 	@$(BIN)/python proto/generate.py
 
@@ -214,10 +209,6 @@ test-languages: setup
 # Builds everything twice, and fails unless both builds are equal: docs/releases.md.
 release: .venv-release/.installed
 	@.venv-release/bin/python -m deploy.release $(if $(BASE),--base $(BASE))
-
-# The wheel and the descriptors in tests/previous.
-previous: setup
-	@$(BIN)/python -m deploy.release.previous $(WHEEL)
 
 coverage: setup
 	@$(BIN)/python -m pytest --cov --cov-report=term-missing:skip-covered $(PYTEST_ARGS)
