@@ -1,13 +1,20 @@
-"""The differences from a release that are accepted. Every other difference fails the tests."""
+"""The accepted differences from the Python API of a release. Every other difference fails the tests."""
 
-# Release -> the line that a comparison reports -> why it is accepted.
+# Release -> a regular expression for whole lines of the comparison -> why they are accepted.
 ACCEPTED = {
     "e65d860": {
-        "quorumlog: __all__ lacks open": "the releases disagree, and `import *` would shadow the builtin",
+        # The first two releases contradict each other, and the second applies (docs/api/deprecated.md).
+        r"quorumlog: __all__ lacks open": "`import *` would shadow the builtin",
+        r".*\.Record: tuple field 8 was absent, is fence": "a tuple has only one length",
+        r".*\.RecordMetadata: tuple field 4 was raft_index, is token": "a position has only one field",
+        r".*Consumer\.getmany: the default of timeout_ms was 0, is None": "a parameter has only one default",
+        # The signature differs, but every valid call works (tests/client/test_deprecated.py).
+        r".*Consumer\.assign: parameter places is no longer at position 1": "`partitions` takes it there",
+        r".*\.(Record|Batch)Metadata: parameter (raft_index is gone|token is new and required)": (
+            "a wrapper of the constructor accepts `raft_index`"
+        ),
+        r".*\.PendingRecords?: parameter (thread|delivery|batch|position) is .*": (
+            "only a producer constructs these, from private objects"
+        ),
     },
 }
-
-
-def unaccepted(commit: str, differences: list[str]) -> list[str]:
-    """Return the differences from this release that are not in the table."""
-    return [each for each in differences if each not in ACCEPTED.get(commit, {})]

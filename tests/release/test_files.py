@@ -15,7 +15,10 @@ from deploy.release.distribution import build_sdist, build_wheel
 from deploy.release.protos import build_protos
 from deploy.release.source import TOP, Source
 
-pytestmark = pytest.mark.skipif(not (TOP / ".git").exists(), reason="a release is built from a checkout")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(not (TOP / ".git").exists(), reason="a release is built from a checkout"),
+]
 
 
 def build(directory: Path, umask: int) -> list[Path]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import json
 import linecache
+import re
 import sys
 from collections.abc import Callable, Iterator
 from functools import cache
@@ -15,7 +16,7 @@ import pytest
 
 from tests.previous import COMMITS
 from tests.previous.build import released_build
-from tests.release.accepted import ACCEPTED, unaccepted
+from tests.release.accepted import ACCEPTED
 from tests.release.surfaces import python_api
 
 SAMPLE = """
@@ -52,10 +53,11 @@ def api_of(commit: str) -> dict[str, Any]:
 def test_the_python_api_of_a_release_is_intact(commit: str) -> None:
     names = api_of(commit)["names"]
     assert {"quorumlog.client.Client.producer", "quorumlog.testing.cluster.LocalCluster.kill"} <= set(names)
-    differences = python_api.breaks(names)
-    found = unaccepted(commit, differences)
+    differences, accepted = python_api.breaks(names), ACCEPTED.get(commit, {})
+    found = [line for line in differences if not any(re.fullmatch(each, line) for each in accepted)]
     assert not found, "\n".join(found)
-    assert set(ACCEPTED.get(commit, ())) <= set(differences), "remove the entries that no longer apply"
+    unused = [each for each in accepted if not any(re.fullmatch(each, line) for line in differences)]
+    assert unused == [], "remove these from the accepted differences"
 
 
 @pytest.mark.integration
