@@ -17,9 +17,9 @@ from quorumlog.node.http.pace import paced
 from quorumlog.node.http.topic_sizes import TopicSizes
 from quorumlog.node.http.viewers import UNKNOWN
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.topics import TopicService
-from quorumlog.proto.delays import PREFIX
 
 
 class TopicViews:
@@ -57,7 +57,7 @@ class TopicViews:
         found = [
             topic
             async for topic in paced(await self._service.visible(HttpCall(ANYONE)))
-            if wanted in topic.name.lower() and not topic.name.startswith(PREFIX) and viewer.sees(topic.name)
+            if wanted in topic.name.lower() and queue_id_of(topic) is None and viewer.sees(topic.name)
         ]
         if order == "size":
             await self._sizes.refresh(found, is_whole_list=True)

@@ -18,6 +18,7 @@ from typing import Final
 
 from quorumlog.node.logs import audit
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reserved_topics import is_user_topic
 from quorumlog.node.security.auditor_call import AuditorCall
 from quorumlog.node.service.call import UnaryMethod
 from quorumlog.node.service.refusal_table import refused_for
@@ -48,6 +49,7 @@ class AuditTopic(logging.Handler):
         self._waiting: list[tuple[bool, Record]] = []  # with whether it is a denial
         self._counts: Counter[bool] = Counter()  # of those that wait, by the same
         self._dropped = 0
+        self._has_warned = False  # that a user topic has the name
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -80,6 +82,11 @@ class AuditTopic(logging.Handler):
 
     async def write(self) -> None:
         """Write the events that wait; if that fails they wait for the next time."""
+        if is_user_topic(self._raft_group.machine.topics.named(AUDIT_TOPIC)):
+            if not self._has_warned:
+                logger.warning("audit events are not copied while a user topic is named %s", AUDIT_TOPIC)
+            self._has_warned = True
+            return
         try:
             await self._keep_topic()
             if self._raft_group.machine.topics.named(AUDIT_TOPIC) is None and not self._dropped:

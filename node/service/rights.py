@@ -11,6 +11,7 @@ from quorumlog.machine.machine import LogMachine
 from quorumlog.machine.result import Refused
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.reserved_topics import is_user_topic
 from quorumlog.node.service.call import Caller
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR
@@ -25,7 +26,7 @@ def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
     Who may use a queue may use the topic of its delayed jobs, whose name no one knows before.
     """
     number = topic.removeprefix(PREFIX) if topic.startswith(PREFIX) else ""
-    if not number.isdecimal():
+    if not number.isdecimal() or is_user_topic(machine.topics.named(topic)):
         caller.require(topic)
         return
     group = machine.groups.find(int(number))
@@ -46,9 +47,14 @@ def sees_all_topics(caller: Caller) -> bool:
     return grants is None or any(grant.roles and grant.topics is None for grant in grants)
 
 
-def require_changeable(caller: Caller, topic: str) -> None:
+def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
     """Raise Refusal if a client would write to the audit topic or change it, whatever its grants are."""
-    if topic == AUDIT_TOPIC and caller.identity != AUDITOR:
+    if topic != AUDIT_TOPIC:
+        return
+    if is_user_topic(machine.topics.named(topic)):
+        if caller.identity == AUDITOR:  # of a node that lags, and does not know the topic yet
+            raise Refusal(Reason.PERMISSION_DENIED, f"topic {topic}: a user topic takes no audit events")
+    elif caller.identity != AUDITOR:
         why = "only nodes write and change this topic; see the setting logging.audit_topic_bytes"
         audit("denied", is_denied=True, caller=str(caller.identity or ""), name=topic, why=why)
         raise Refusal(Reason.PERMISSION_DENIED, f"topic {topic}: {why}")

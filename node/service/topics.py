@@ -12,6 +12,7 @@ from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.raft_group.session import RAFT_GROUP, raft_index_after, token_at
 from quorumlog.node.service.call import Call, deadline_of, parse
 from quorumlog.node.service.cleaner.dead_bytes import dead_bytes
@@ -21,6 +22,7 @@ from quorumlog.node.service.write import Write, WriteRouter, run_alone
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.delays import PREFIX
+from quorumlog.proto.identity import AUDIT_TOPIC
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 
@@ -47,8 +49,9 @@ class TopicService:
         """Create a topic and describe it."""
         request = parse(service_pb2.CreateTopicRequest, raw)
         call.caller.require(request.name)
-        require_changeable(call.caller, request.name)
-        _check_creation(request)
+        require_changeable(call.caller, self._machine, request.name)
+        if not is_user_topic(self._machine.topics.named(request.name)):  # else the result is TOPIC_EXISTS
+            _check_creation(request)
 
         async def apply(left_s: float) -> bytes:
             creation = entry_pb2.CreateTopic(name=request.name, partitions=request.partitions)
@@ -69,6 +72,9 @@ class TopicService:
         request = parse(service_pb2.ConfigureTopicRequest, raw)
 
         def change(topic: Topic) -> entry_pb2.Operation:
+            if topic.name == AUDIT_TOPIC and request.settings.retention_bytes:
+                problem = "a size limit would mark it as the topic of audit events; use another limit"
+                raise Refusal(Reason.BAD_REQUEST, f"topic {topic.name}: retention_bytes: {problem}")
             if request.undo_compaction:
                 undone = entry_pb2.SettleArchive(topic_id=topic.topic_id, undo=True)
                 return entry_pb2.Operation(settle_archive=undone)
@@ -108,7 +114,7 @@ class TopicService:
         """Hide records for good, and describe the topic."""
         request = parse(service_pb2.RedactRequest, raw)
         call.caller.require(request.name)
-        require_changeable(call.caller, request.name)
+        require_changeable(call.caller, self._machine, request.name)
         if not request.records:
             raise Refusal(Reason.BAD_REQUEST, "records: expected at least one")
 
@@ -139,7 +145,7 @@ class TopicService:
     ) -> bytes:
         """Replicate a change of a topic that exists, and describe the topic."""
         call.caller.require(name)
-        require_changeable(call.caller, name)
+        require_changeable(call.caller, self._machine, name)
         if name.startswith(PREFIX):
             raise Refusal(Reason.BAD_NAME, f"topic name: {PREFIX}* is kept for the delayed jobs of queues")
 
@@ -155,7 +161,7 @@ class TopicService:
         request = parse(service_pb2.DeleteTopicRequest, raw)
         call.caller.require(request.name)
         if self._is_auditing:
-            require_changeable(call.caller, request.name)
+            require_changeable(call.caller, self._machine, request.name)
 
         async def apply(left_s: float) -> bytes:
             topic = self._reader.topic(request.name)
@@ -202,7 +208,7 @@ class TopicService:
         topics = [
             self._describe(topic)
             for topic in self._machine.topics.by_name()
-            if call.caller.sees(topic.name) and not topic.name.startswith(PREFIX)
+            if call.caller.sees(topic.name) and queue_id_of(topic) is None
         ]
         applied_index = self._machine.applied_index
         return service_pb2.ListTopicsResponse(

@@ -17,7 +17,9 @@ from quorumlog.client import AsyncClient
 from quorumlog.node.logs import audit as audit_module
 from quorumlog.node.logs.audit import audit, write_audit_to
 from quorumlog.node.logs.request import begin_request, record_with_ids
+from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security import audit_topic
+from quorumlog.node.security.auditor_call import AuditorCall
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto import service_pb2_grpc
 from quorumlog.proto.batch import decode_batch
@@ -25,6 +27,7 @@ from quorumlog.proto.identity import AUDIT_TOPIC
 from quorumlog.proto.protocol import CALLER, REQUEST_ID
 from tests.node.conftest import StartNode
 from tests.node.test_access import Shop, tls_settings
+from tests.node.test_reserved_topics import create_unchecked
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import LocalNode, batch_of
 
@@ -88,6 +91,26 @@ async def test_a_client_that_may_do_everything_can_only_read_the_topic(
     assert await node.log.Produce(request, metadata=((CALLER, b"the audit log\naudit"),)).code() is DENIED
     assert Counter(each["event"] for each in await events(node))["denied"] == len(changes) + 3
     assert node.raft_group.reader.topic(AUDIT_TOPIC).settings.retention_bytes == 1 << 20
+
+
+async def test_no_event_goes_to_a_user_topic_of_that_name(node: LocalNode) -> None:
+    await create_unchecked(node, AUDIT_TOPIC)
+    await node.create("orders")
+    await node.produce(batch_of(AUDIT_TOPIC, [b'{"own": true}']))
+    assert await events(node) == [{"own": True}]
+    assert node.raft_group.reader.topic(AUDIT_TOPIC).settings.retention_bytes == 0
+    request = pb.ProduceRequest(batches=[batch_of(AUDIT_TOPIC)]).SerializeToString()
+    with pytest.raises(Refusal, match="takes no audit events"):
+        await node.node._parts.services.produce.produce(request, AuditorCall())
+    await node.topics.DeleteTopic(pb.DeleteTopicRequest(name=AUDIT_TOPIC))
+    assert "orders" in [each.get("name") for each in await events(node)]
+
+
+async def test_set_sync_policy_is_audited_like_its_successor(node: LocalNode) -> None:
+    await node.cluster.SetSyncPolicy(pb.SetSyncPolicyRequest())
+    called, requested = await events(node)
+    assert called["method"] == "/quorumlog.v1.Cluster/SetSyncPolicy"
+    assert requested["change"] == 'key: "log.sync" value: "always"'
 
 
 async def test_neither_a_flood_nor_a_quota_nor_an_election_hides_a_change(

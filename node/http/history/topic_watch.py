@@ -10,7 +10,7 @@ from quorumlog.machine.topics import Topic
 from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.pace import paced
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.proto.delays import PREFIX
+from quorumlog.node.raft_group.reserved_topics import queue_id_of
 
 _TRIMS_S: Final = 300.0  # retention trims a busy topic every few seconds: one event in this time
 
@@ -64,7 +64,7 @@ class TopicWatch:
             self._forget_deleted(tells=compares)
             async for topic in paced(self._machine.topics):
                 before, reading = self._readings.get(topic.topic_id), self._read(topic)
-                if reading == before or topic.name.startswith(PREFIX):
+                if reading == before or queue_id_of(topic) is not None:
                     continue
                 self._readings[topic.topic_id] = reading
                 if before is None and (compares or topic.created_ms >= self._started_ms):

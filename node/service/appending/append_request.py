@@ -61,7 +61,7 @@ class AppendRequest(NamedTuple):
         `records`: of the whole command, if it has other batches.
         """
         require_topic(call.caller, raft_group.machine, batch.topic)
-        require_changeable(call.caller, batch.topic)
+        require_changeable(call.caller, raft_group.machine, batch.topic)
         place = raft_group.reader.place(batch.topic, batch.partition)
         header = batch.header
         body = batch.body  # protobuf makes the bytes object here: ask once

@@ -17,11 +17,11 @@ from quorumlog.node.coordinator.lease_clock import LeaseClock
 from quorumlog.node.coordinator.readers import Readers
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.queue.keeper import QueueKeeper
 from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.status import Role
@@ -204,8 +204,8 @@ class GroupKeeper:
     async def _delete_lanes(self) -> None:
         """Delete the topics of delayed jobs whose queue is gone."""
         for topic in list(self._machine.topics):
-            number = topic.name.removeprefix(PREFIX) if topic.name.startswith(PREFIX) else ""
-            if number.isdecimal() and isinstance(self._machine.groups.find(int(number)), Refused):
+            queue_id = queue_id_of(topic)
+            if queue_id is not None and isinstance(self._machine.groups.find(queue_id), Refused):
                 deletion = entry_pb2.DeleteTopic(topic_id=topic.topic_id)
                 with contextlib.suppress(Refusal, RaftError):  # a later look does it
                     await run_alone(self._raft_group, entry_pb2.Operation(delete_topic=deletion), _PROPOSAL_S)

@@ -65,7 +65,7 @@ def settings_of(
     settings.dead_letters = 0
     if dead_letters:
         caller.calling(Method.PRODUCE).require(dead_letters)
-        require_changeable(caller, dead_letters)
+        require_changeable(caller, raft_group.machine, dead_letters)
         settings.dead_letters = raft_group.reader.topic(dead_letters).topic_id
     return settings
 

@@ -1,0 +1,32 @@
+"""Tells the topics that nodes create for themselves from user topics with the same names.
+
+The first release reserved no names, so a log can contain a user topic named `_audit` or `_later.7`. The name
+alone must never decide that a topic is hidden, protected or deleted. Clients cannot create such topics any
+more, nor give an existing one the properties that are tested here.
+"""
+
+from __future__ import annotations
+
+from quorumlog.machine.context import STAMP_BITS
+from quorumlog.machine.topics import Topic
+from quorumlog.proto.delays import PARTITIONS, PREFIX
+from quorumlog.proto.identity import AUDIT_TOPIC
+
+
+def is_audit_topic(topic: Topic) -> bool:
+    """Return True for the topic of audit events. It always has a size limit; older topics have none."""
+    return topic.name == AUDIT_TOPIC and topic.settings.retention_bytes > 0
+
+
+def queue_id_of(topic: Topic) -> int | None:
+    """Return the id of the queue whose delayed jobs the topic holds; None for any other topic."""
+    number = topic.name.removeprefix(PREFIX)
+    if number == topic.name or not number.isdecimal() or len(topic.partitions) != PARTITIONS:
+        return None
+    # Both ids derive from Raft indexes, and a queue is created before its topic.
+    return int(number) if 0 < int(number) >> STAMP_BITS < topic.topic_id else None
+
+
+def is_user_topic(topic: Topic | None) -> bool:
+    """Return True if the topic exists and a client created it."""
+    return topic is not None and not is_audit_topic(topic) and queue_id_of(topic) is None
