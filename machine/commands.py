@@ -50,7 +50,7 @@ class Commands:
             return None
         problem = f"the log is of feature level {level}, and this needs {needed}"
         advice = "when every node runs this version, run `quorumlog cluster upgrade`"
-        return Refused(Reason.UNSUPPORTED, f"{problem}: {advice}")
+        return Refused(Reason.UNSUPPORTED, f"{problem}: {advice}; for an embedded log, call log.upgrade()")
 
     def level_of(self, command: entry_pb2.Command) -> int:
         """Return the feature level that a log needs for the command."""

@@ -106,6 +106,7 @@ def examine(evidence: Evidence) -> list[Check]:
     for node in evidence.nodes:
         checks += _node(evidence, evidence.status, node)
     checks += _versions(evidence)
+    checks += _feature_level(evidence, evidence.status)
     checks += _encryption(evidence)
     return [*checks, *_own_certificate(evidence)]
 
@@ -193,6 +194,15 @@ def _versions(evidence: Evidence) -> Iterator[Check]:
         yield Check("versions", "", "warning", found, "upgrade the nodes one by one to the same version")
     elif versions:
         yield Check("versions", "", "ok", f"all run {evidence.version}")
+
+
+def _feature_level(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
+    """Mention a level that can be raised. A node that is down or too old reports no level."""
+    supported = min((node.feature_level_max for node in evidence.nodes), default=0)
+    if 0 < status.feature_level < supported:
+        found = f"the log has level {status.feature_level}, and all nodes support level {supported}"
+        advice = "to use the newer features, run `quorumlog cluster upgrade`; it rules out a downgrade"
+        yield Check("feature level", "", "warning", found, advice)
 
 
 # One node

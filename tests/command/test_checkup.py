@@ -108,6 +108,19 @@ def test_a_full_disk_names_the_topics_that_hold_most() -> None:
     assert any("most are in clicks (3.0 GiB), orders (2.0 KiB)" in check.advice for check in troubles(seen))
 
 
+@pytest.mark.parametrize(
+    ("level", "supported", "is_mentioned"),
+    [(1, (2, 2, 2), True), (2, (2, 2, 2), False), (1, (2, 0, 2), False), (0, (2, 2, 2), False)],
+)
+def test_a_feature_level_is_mentioned_when_it_can_be_raised(
+    level: int, supported: tuple[int, ...], is_mentioned: bool
+) -> None:
+    seen = evidence(*(replace(each, feature_level_max=n) for each, n in zip(NODES, supported, strict=True)))
+    assert seen.status is not None
+    found = troubles(replace(seen, status=replace(seen.status, feature_level=level)))
+    assert ["quorumlog cluster upgrade" in check.advice for check in found] == [True] * is_mentioned
+
+
 def test_a_healthy_cluster_passes_all_checks() -> None:
     checks = examine(WELL)
     assert troubles(WELL) == []
