@@ -157,6 +157,9 @@ if TYPE_CHECKING:
     from quorumlog.client.transaction.processor import AsyncProcessor, ProcessorBatch
     from quorumlog.client.transaction.transaction import AsyncTransaction
     from quorumlog.proto.token import Token
+
+    PendingRecord = Delivery
+    PendingRecords = BatchDelivery
 _HOMES = {
     "aio": ("AsyncClient",),
     "comparing": ("Comparison", "SegmentComparison", "SegmentSum"),
@@ -200,6 +203,8 @@ _HOMES = {
     "connection.tls": ("Tls",),
 }
 _HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
+# Deprecated name -> its replacement. docs/api/deprecated.md lists all deprecated names.
+_DEPRECATED = {"PendingRecord": "Delivery", "PendingRecords": "BatchDelivery"}
 
 __all__ = [
     "AccessCheck",
@@ -273,6 +278,8 @@ __all__ = [
     "OutcomeUnknown",
     "Partition",
     "PeerStatus",
+    "PendingRecord",
+    "PendingRecords",
     "PermissionDenied",
     "Processor",
     "ProcessorBatch",
@@ -335,8 +342,11 @@ __all__ = [
 if not TYPE_CHECKING:  # or every misspelt name would pass
 
     def __getattr__(name: str) -> object:
+        if name == "errors":  # a deprecated module, which programs use without importing it
+            return import_module(f"{__name__}.errors")
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        name = _DEPRECATED.get(name, name)
         home = _HOME_OF.get(name, "base.errors")
         return getattr(import_module(f"{__name__}.{home}"), name)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Iterable
+from typing import get_args
 
 from grpc_health.v1 import health_pb2
 
@@ -21,6 +22,7 @@ from quorumlog.client.describe import (
     Quota,
     Setting,
     StopCheck,
+    SyncPolicy,
     cluster_status,
     members_of,
 )
@@ -74,6 +76,18 @@ class AsyncAdmin(AsyncTopicAdmin):
         request = arguments.request(service_pb2.SetSettingRequest, key=key, value=value)
         answer = await self._connection.call(request, write=True)
         self._connection.saw(answer.token)
+
+    async def set_sync_policy(self, policy: SyncPolicy) -> None:
+        """Deprecated: use `set_setting("log.sync", policy)`. Raises UnknownOption."""
+        if policy not in get_args(SyncPolicy):
+            expected = ", ".join(get_args(SyncPolicy))
+            raise errors.UnknownOption(f"policy: expected one of {expected}, got {policy!r}")
+        try:
+            await self.set_setting("log.sync", policy)
+        except errors.Unsupported:  # the leader runs the first release
+            request = service_pb2.SetSyncPolicyRequest(policy=f"SYNC_{policy.upper()}")
+            answer = await self._connection.call(request, write=True)
+            self._connection.saw(Token.of_index(answer.raft_index))
 
     async def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
         """Return what clients may do by the log, ascending by id; those in the nodes' files count beside."""

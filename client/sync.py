@@ -53,6 +53,7 @@ from quorumlog.client.describe import (
     Quota,
     Setting,
     StopCheck,
+    SyncPolicy,
     Topic,
 )
 from quorumlog.client.groups import (
@@ -327,13 +328,20 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """Return the (topic, partition) pairs that are read."""
         return self._thread.run(self._consumer.assignment())
 
-    def assign(self, partitions: Iterable[tuple[str, int]]) -> None:
+    def assign(
+        self,
+        partitions: Iterable[tuple[str, int]] | None = None,
+        *,
+        places: Iterable[tuple[str, int]] | None = None,
+    ) -> None:
         """Read these (topic, partition) pairs from now on, and no others.
 
         Partitions that are read already go on where they are; new ones begin at `start`. Raises UnknownTopic,
         UnknownPartition, and then nothing has changed. Not for consumers of a group.
+
+        `places` is a deprecated name for `partitions`.
         """
-        self._thread.run(self._consumer.assign(partitions))
+        self._thread.run(self._consumer.assign(partitions, places=places))
 
     def position(self, topic: str, partition: int) -> int:
         """Return the offset of the next record for the user.
@@ -1221,6 +1229,10 @@ class Admin(TopicAdmin):
         the nodes count again. settings() shows which settings are `replicated`: those can be changed.
         """
         self._thread.run(self._client.set_setting(key, value))
+
+    def set_sync_policy(self, policy: SyncPolicy) -> None:
+        """Deprecated: use `set_setting("log.sync", policy)`. Raises UnknownOption."""
+        self._thread.run(self._client.set_sync_policy(policy))
 
     def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
         """Return what clients may do by the log, ascending by id; those in the nodes' files count beside."""

@@ -82,6 +82,8 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
         request = arguments.request(
             service_pb2.CreateTopicRequest, name=name, partitions=partitions, settings=limits.to_message()
         )
+        if request.settings.ListFields():
+            await self._connection.refuse_first_release("topic settings", deadline)
         return await self._change_topic(name, request, deadline)
 
     async def _change_topic(self, name: str, request: Message, deadline: Deadline | None = None) -> Topic:

@@ -80,6 +80,9 @@ REQUEST_ID: Final = "x-request-id"  # names the call in the logs of the nodes
 ACCEPTED: Final = "x-accepted"  # initial metadata, "1": the node has let the stream in
 LEADER: Final = "x-leader"  # trailing metadata: "node-id host:port"
 
+# The advice that comes with a request which a node is too old for.
+UPGRADE_STEP: Final = "upgrade every node, then run `quorumlog cluster upgrade`"
+
 RECORD_BYTES_MAX: Final = MIB  # key, value and headers of a record: as Kafka's and NATS's users expect
 TRACE_BYTES_MAX: Final = 640  # of the headers that name a span: they do not count as a record's own
 BATCH_BYTES_MAX: Final = 8 * MIB  # of a body, packed and unpacked: a consumer holds that much at once

@@ -50,6 +50,11 @@ class Token(bytes):
         return cls(b"".join((_HEAD, birth_id or _UNKNOWN, *pairs)))
 
     @classmethod
+    def of_index(cls, raft_index: int) -> Self:
+        """Return the token for a plain Raft index, the deprecated form of a position. It names no cluster."""
+        return cls.of(b"", {0: raft_index}) if raft_index else cls()
+
+    @classmethod
     def parse(cls, given: bytes | str) -> Self:
         """Return the token for its bytes or its text form. Raises BadToken."""
         if isinstance(given, str):
@@ -64,6 +69,10 @@ class Token(bytes):
 
     def __str__(self) -> str:
         return urlsafe_b64encode(self).decode().rstrip("=")
+
+    def __int__(self) -> int:
+        """Return the plain Raft index, the deprecated form of a position. Raises BadToken."""
+        return self.indexes().get(0, 0)
 
     @property
     def birth_id(self) -> bytes:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import NamedTuple
+from functools import wraps
+from typing import Any, NamedTuple
 
 from quorumlog.proto.token import Token
 
@@ -20,6 +22,11 @@ class RecordMetadata(NamedTuple):
     duplicate: bool  #: a re-send of a record that had been appended before
     sync_policy: str  #: the policy behind the acknowledgement: "always", "interval" or "os"
 
+    @property
+    def raft_index(self) -> int:
+        """Deprecated: use `token`. The Raft index of the write, which `after=` also accepts."""
+        return int(self.token)
+
 
 @dataclass(frozen=True, slots=True)
 class BatchMetadata:
@@ -35,9 +42,14 @@ class BatchMetadata:
     duplicate: bool
     sync_policy: str
 
+    @property
+    def raft_index(self) -> int:
+        """Deprecated: use `token`. The Raft index of the write, which `after=` also accepts."""
+        return int(self.token)
+
     def record(self, position: int) -> RecordMetadata:
         """Return the metadata of the record at `position` in the batch."""
-        return RecordMetadata(
+        fields = (
             self.topic,
             self.partition,
             self.offset + position,
@@ -47,3 +59,22 @@ class BatchMetadata:
             self.duplicate,
             self.sync_policy,
         )
+        return tuple.__new__(RecordMetadata, fields)  # runs for each record, so it skips the wrapper below
+
+
+def _accept_raft_index(cls: type, method: str) -> None:
+    """Let a method accept the deprecated keyword `raft_index` in place of `token`."""
+    original: Callable[..., Any] = getattr(cls, method)
+
+    @wraps(original)
+    def call(*arguments: Any, **named: Any) -> Any:
+        if "raft_index" in named:
+            named["token"] = Token.of_index(named.pop("raft_index"))
+        return original(*arguments, **named)
+
+    setattr(cls, method, call)
+
+
+_accept_raft_index(RecordMetadata, "__new__")
+_accept_raft_index(RecordMetadata, "_replace")
+_accept_raft_index(BatchMetadata, "__init__")

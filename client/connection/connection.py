@@ -20,6 +20,7 @@ from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.greenlets import refuse_gevent
 from quorumlog.client.base.options import check_numbers
 from quorumlog.client.base.retries import Backoff, Retry, was_silent
+from quorumlog.client.connection import first_release
 from quorumlog.client.connection.endpoints import Endpoints, Route, Target, parse_servers
 from quorumlog.client.connection.link import Link, ProduceStream, ResponseStream
 from quorumlog.client.connection.reaching import reach
@@ -31,7 +32,7 @@ from quorumlog.client.metrics.meter import Meter
 from quorumlog.client.tracing.activation import tracing_of
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
-from quorumlog.proto.protocol import DEFAULT_SERVERS
+from quorumlog.proto.protocol import DEFAULT_SERVERS, UPGRADE_STEP
 from quorumlog.proto.token import NO_TOKEN, Token
 
 log = logging.getLogger("quorumlog.client")
@@ -118,6 +119,7 @@ class Connection:
         self._cluster_id = b""  # of the first node that answered: no other cluster is spoken to
         self._stranger: errors.WrongCluster | None = None  # an address that was given is another cluster's
         self.session = NO_TOKEN
+        self.has_first_release: bool | None = None  # whether a node may run that release; None: unknown
         self.tracing = tracing_of(options.client_id)
         self.closed = False
         self.producers: set[Closable] = set()  # those at work: close() of the client closes them
@@ -322,6 +324,7 @@ class Connection:
     def open_consume(self, target: Target, request: Message) -> ResponseStream:
         """Open a stream of responses. Raises ClientClosed, ForkedClient."""
         self.check_usable()
+        first_release.add_min_raft_index(request)
         return self._link.open_consume(target, request)
 
     def open_produce(self, target: Target) -> ProduceStream:
@@ -467,6 +470,7 @@ class Connection:
     async def attempt(self, request: Message, target: Target, timeout_s: float) -> Any:
         """Send a request to one node, and take note of how it does. Raises QuorumlogError."""
         self.check_usable()
+        first_release.add_min_raft_index(request)
         try:
             response = await self._link.call(target, request, timeout_s)
         except QuorumlogError as error:
@@ -476,7 +480,25 @@ class Connection:
         self.good(target)
         if response.leader is not None:
             self.endpoints.leads(response.leader.address, response.leader.node_id)
+        if first_release.add_token(response.message):
+            self.has_first_release = True
+        elif isinstance(request, service_pb2.StatusRequest):
+            self._learn_releases(response.message, is_complete=not request.local)
         return response.message
+
+    def _learn_releases(self, status: service_pb2.StatusResponse, *, is_complete: bool) -> None:
+        if first_release.nodes_in(status):
+            self.has_first_release = True
+        elif is_complete or status.feature_level > 1:  # such a log refuses nodes of the first release
+            self.has_first_release = False
+
+    async def refuse_first_release(self, feature: str, deadline: Deadline | None = None) -> None:
+        """Raise Unsupported if a node may run the first release, which would silently ignore `feature`."""
+        if self.has_first_release is False:
+            return
+        if nodes := first_release.nodes_in(await self.call(service_pb2.StatusRequest(), deadline=deadline)):
+            problem = f"{feature}: needs feature level 2, which {', '.join(nodes)} may not support"
+            raise errors.Unsupported(problem, hint=UPGRADE_STEP)
 
     async def _discover(self, comparing: bool) -> None:
         try:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 from dataclasses import KW_ONLY, dataclass, field
-from typing import TYPE_CHECKING, TypeAlias
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.proto.identity import is_name
@@ -55,6 +56,14 @@ class Tls:
             return self._read(("ca", self.ca)), None, None
         ca, cert, key = map(self._read, self._files)
         return ca, cert, key
+
+    def credentials(self) -> Any:
+        """Return the `grpc.ChannelCredentials` for these files. Raises UnknownOption if one cannot be read.
+
+        Deprecated: pass `contents()` to `grpc.ssl_channel_credentials()`.
+        """
+        # By name: this layer is below the one that depends on gRPC, and only this alias points up.
+        return import_module("quorumlog.client.grpc.credentials").credentials(self)
 
     def check(self, now_s: float) -> None:
         """Raise UnknownOption for files that no node can accept: a node would only break the connection.

@@ -243,17 +243,27 @@ class AsyncConsumer(Surface, Generic[K, V]):
         await self._settled()
         return list(self._core.cursors)
 
-    async def assign(self, partitions: Iterable[tuple[str, int]]) -> None:
+    async def assign(
+        self,
+        partitions: Iterable[tuple[str, int]] | None = None,
+        *,
+        places: Iterable[tuple[str, int]] | None = None,
+    ) -> None:
         """Read these (topic, partition) pairs from now on, and no others.
 
         Partitions that are read already go on where they are; new ones begin at `start`. Raises UnknownTopic,
         UnknownPartition, and then nothing has changed. Not for consumers of a group.
+
+        `places` is a deprecated name for `partitions`.
         """
+        given = places if partitions is None else partitions
+        if given is None or (partitions is not None and places is not None):
+            raise errors.WrongType("assign: expected one argument, the (topic, partition) pairs")
         if self._options.group is not None:
             raise errors.UnknownOption("assign: the group shares out its partitions: leave out group")
         async with self._reading.assigning:
             self._check_open()
-            chosen = [parse_partition(each) for each in partitions]
+            chosen = [parse_partition(each) for each in given]
             await self._reading.assign(chosen, self._connection.deadline())
             self._reading.whole = set()
             self._started = True

@@ -30,10 +30,11 @@ from quorumlog.client.consumer.group.options import (
 from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.starts import Start, parse_start
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.token import NO_TOKEN, BadToken, Token
+from quorumlog.proto.token import NO_TOKEN, RAFT_INDEX_MAX, BadToken, Token
 
 Consistency: TypeAlias = Literal["session", "committed", "linearizable"]
-After: TypeAlias = "bytes | str | RecordMetadata | BatchMetadata | None"  # str: a token's text form
+# str: a token's text form; int: a Raft index (deprecated)
+After: TypeAlias = "bytes | str | int | RecordMetadata | BatchMetadata | None"
 End: TypeAlias = "Start | Offsets | None"
 
 CONSISTENCIES = {
@@ -127,7 +128,9 @@ def consistency_of(name: Consistency) -> service_pb2.Consistency:
 
 def _token(after: object) -> Token:
     if isinstance(after, RecordMetadata | BatchMetadata):
-        return after.token
+        after = after.token
+    if isinstance(after, int) and not isinstance(after, bool):
+        return Token.of_index(whole_number("after", after, 0, RAFT_INDEX_MAX))
     if after is None:
         return NO_TOKEN
     if not isinstance(after, bytes | str):

@@ -29,6 +29,7 @@ _BY_STATUS: dict[grpc.StatusCode, type[QuorumlogError]] = {
     grpc.StatusCode.UNAUTHENTICATED: errors.Unauthenticated,
     grpc.StatusCode.DATA_LOSS: errors.DataDamaged,
 }
+_UNKNOWN_METHOD = f"check that this is a quorumlog client port; if it is, {protocol.UPGRADE_STEP}"
 
 
 def from_rpc(error: grpc.aio.AioRpcError, address: str) -> QuorumlogError:
@@ -39,7 +40,8 @@ def from_rpc(error: grpc.aio.AioRpcError, address: str) -> QuorumlogError:
     else:
         cause = cause_of(error.details() or error.code().name)
         kind = _BY_STATUS.get(error.code(), QuorumlogError)
-        translated = kind(cause, attempts=[Attempt(address, cause)])
+        hint = _UNKNOWN_METHOD if kind is errors.Unsupported else ""
+        translated = kind(cause, attempts=[Attempt(address, cause)], hint=hint)
     translated.__cause__ = error
     return translated
 

@@ -476,7 +476,7 @@ def _metadata(batch: Batch, result: service_pb2.ProduceResult, policy: str) -> B
         result.base_offset,
         batch.count,
         result.append_time_ms,
-        Token(result.token),
+        Token(result.token) or Token.of_index(result.raft_index),  # the first release sends no token
         result.raft_term,
         result.duplicate,
         policy,

@@ -118,6 +118,8 @@ class AsyncProducer(Surface, Generic[K, V], written_out=("submit",)):
         self, topic: str, record: CheckedRecord, expected_end: int | None = None, delay_ms: int = 0
     ) -> RecordMetadata:
         """Send a record and wait for its acknowledgement."""
+        if expected_end is not None:
+            await self._connection.refuse_first_release("expected_end")
         delivery = await self._submit(topic, record, None, expected_end, delay_ms)
         self._sender.send_soon()
         return await delivery

@@ -258,7 +258,8 @@ def _print_acks(metadata: RecordMetadata | BatchMetadata, options: Options) -> N
     count = metadata.count if isinstance(metadata, BatchMetadata) else 1
     for position in range(count):
         record = metadata.record(position) if isinstance(metadata, BatchMetadata) else metadata
-        if not print_structured({**record._asdict(), "token": str(record.token)}, options.output):
+        fields = {**record._asdict(), "token": str(record.token), "raft_index": record.raft_index}
+        if not print_structured(fields, options.output):
             say(f"{record.topic}/{record.partition} offset {record.offset}")
 
 

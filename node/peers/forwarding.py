@@ -12,6 +12,7 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call
 from quorumlog.proto import error_details
 from quorumlog.proto.identity import Identity
+from quorumlog.proto.protocol import UPGRADE_STEP
 from quorumlog.proto.reason import Reason
 
 NO_FORWARD: Final = "x-no-forward"
@@ -69,6 +70,9 @@ def silence_of_leader(error: grpc.aio.AioRpcError, address: str) -> Refusal:
     if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
         # gRPC's own refusal (too many calls): the request did not reach the services.
         return Refusal(Reason.BUSY, f"the leader at {address}: {error.details()}")
+    if error.code() is grpc.StatusCode.UNIMPLEMENTED:
+        problem = f"the leader at {address} runs another version, which does not know this request"
+        return Refusal(Reason.UNSUPPORTED, f"{problem}: {UPGRADE_STEP}")
     said = f"{error.code().name}: {error.details()}"
     return Refusal(
         Reason.OUTCOME_UNKNOWN, f"the leader at {address} did not respond ({said}); it may have done it"

@@ -193,7 +193,7 @@ async def test_committed_reads_need_no_token_and_after_passes_the_given_one(clus
         with pytest.raises(errors.InvalidRequest, match="after: token: expected version 1"):
             other.consumer("one", after=b"12")
         with pytest.raises(errors.WrongType, match="after: expected the metadata or the token"):
-            other.consumer("one", after=12)  # type: ignore[arg-type]
+            other.consumer("one", after=1.5)  # type: ignore[arg-type]
 
 
 async def test_linearizable_reads_ask_a_majority_with_every_stream(cluster: FakeCluster) -> None:

@@ -53,7 +53,7 @@ class Whole:
         ({"partitions": "01"}, "partitions: expected whole numbers, got '01'"),
         ({"partitions": [0.0]}, "partition: expected a whole number, got 0.0"),
         ({"partitions": [2**32]}, "partition: expected 0 to 4294967295"),
-        ({"after": 7}, "after: expected the metadata or the token of a write, got 7"),
+        ({"after": 1.5}, "after: expected the metadata or the token of a write, got 1.5"),
         ({"after": "7"}, "after: not the text form of a token"),
         ({"from_node": 1}, "from_node: expected a str or None, got 1"),
         ({"max_fetch_bytes": 2**32}, "max_fetch_bytes: expected"),

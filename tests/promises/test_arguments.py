@@ -51,7 +51,7 @@ USUAL: dict[str, Any] = {
     "offset": 0,
     "force": False,
     "strict": False,
-    "places": [PLACE],
+    "places": None,
     "times": {PLACE: 0},
     "node": "n1",
     "local": True,

@@ -563,6 +563,7 @@ class _Cluster(service_pb2_grpc.ClusterServicer):
                 commit_index=cluster.raft_index,
                 applied_index=cluster.raft_index,
                 members=self._members(),
+                feature_level_max=2,
                 peers=self._peers() if node.leads else (),
             )
         return response

@@ -12,6 +12,7 @@ from functools import partial
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.retries import Retry
+from quorumlog.client.connection import first_release
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ResponseStream, lost
@@ -140,11 +141,22 @@ class Reader:
         self, request: service_pb2.ConsumeRequest, streams: list[ResponseStream], target: Target
     ) -> tuple[ResponseStream, Target]:
         """Return a stream once its node has accepted it, and add it to `streams`."""
+        is_confirmed = bool(self._connection.has_first_release)
+        if is_confirmed:  # such a node never says that it accepts a stream; a fetch passes the same checks
+            probe = service_pb2.FetchRequest(
+                topic=request.topic,
+                partition=request.partition,
+                offset=request.offset,
+                max_bytes=1,
+                consistency=request.consistency,
+                after=request.after,
+            )
+            await self._fetched(probe, target)
         stream = self._connection.open_consume(target, request)
         streams.append(stream)
         with self._noting_failures(target):
             async with asyncio.timeout(self._connection.options.attempt_timeout_ms / 1000):
-                if not await stream.accepted():
+                if not is_confirmed and not await stream.accepted():
                     await stream.read()  # raises why it was refused
                     raise lost(target.address, "the node ended the stream")
         self._connection.good(target)
@@ -157,6 +169,7 @@ class Reader:
             response = await stream.read()
             if response is None:
                 raise lost(target.address, "the node ended the stream")
+            first_release.add_token(response)
             self._fetching.arrived(cursor, response)
             self._connection.good(target)
 
