@@ -19,10 +19,13 @@ from dataclasses import asdict, dataclass, field
 from itertools import pairwise
 from pathlib import Path
 
+from google.protobuf.message import DecodeError
+
 from quorumlog.machine.feature_level import UnknownEntry
 from quorumlog.machine.machine import LogMachine
 from quorumlog.node.config.data_directory import ADOPTED, NEW, UNSAID, DirectoryRefused, identity_of
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
+from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.raft.base.errors import DamagedHardState
 from quorumlog.raft.engine.hard_state import load
 from quorumlog.storage.archive.archive import Archive, archive_file, no_archive
@@ -40,7 +43,7 @@ from quorumlog.storage.segment import file_name
 from quorumlog.storage.segment_directory import Listing, SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.state import decode_state, encode_state
-from quorumlog.storage.view import SealedView
+from quorumlog.storage.view import SealedView, as_of_first_release
 from quorumlog.storage.view_set import ViewSet
 from quorumlog.storage.watermark import ReadSlots
 
@@ -323,12 +326,19 @@ class _Replay:
         view = self._read(base, "view")
         if view is not None:
             self._report.views_replayed += 1
-            self._compare(base, "view", view, sealable.view.to_bytes(after))
+            replayed = sealable.view.to_bytes(after)
+            if view != as_of_first_release(replayed):
+                self._compare(base, "view", view, replayed)
         state = self._read(after, "state")
         if state is not None:
             self._report.states_replayed += 1
             # An older build made one at each roll.
             expected = sealable.state() or machine.snapshot()
+            inherited = _from_first_release(state, after, expected)
+            if inherited is not None:
+                machine.sealed(base)
+                machine.restore(after, inherited)  # as the node did: the next states build on this one
+                return
             self._compare(after, "state", state, encode_state(after, expected))
         machine.sealed(base)
 
@@ -354,6 +364,25 @@ class _Replay:
             data, offset = window.at(position, size)
             yield parse_frame(data[offset : offset + size])
             position += size
+
+
+def _from_first_release(file: bytes, base: int, expected: bytes) -> bytes | None:
+    """Return the state in a file if it equals `expected` but for fields that the first release lacks.
+
+    A node that has started from a state of that release has no birth id, and counts the other
+    fields from there.
+    """
+    try:
+        state = decode_state(file, base, file_name(base, "state"))
+        found, replayed = StateSnapshot.FromString(state), StateSnapshot.FromString(expected)
+    except (Damaged, DecodeError):
+        return None
+    if found.birth_id and replayed.birth_id:
+        return None
+    for each in (found, replayed):
+        each.birth_id = b""
+        each.deleted_before = each.deleted_ms = each.previous_state_bytes = 0
+    return state if found == replayed else None
 
 
 def text_of(report: Report) -> str:

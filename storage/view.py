@@ -291,6 +291,16 @@ class ActiveView:
         return encode_view((self.base, next_base), times, flags, parts)
 
 
+def as_of_first_release(view: bytes) -> bytes:
+    """Return a view's file as the first release wrote it: without flags, and without the sizes of bodies."""
+    magic, version, _, *middle, count, _, last = VIEW_HEADER.unpack_from(view)
+    end = VIEW_HEADER_BYTES + VIEW_DIRECTORY.size * count
+    entries = VIEW_DIRECTORY.iter_unpack(view[VIEW_HEADER_BYTES:end])
+    directory = b"".join(VIEW_DIRECTORY.pack(*entry[:-1], 0) for entry in entries)
+    header = VIEW_HEADER.pack(magic, version, 0, *middle, count, crc32c(directory), last)
+    return b"".join((header, SUM.pack(masked(crc32c(header))), directory, view[end:]))
+
+
 def encode_view(
     bases: tuple[int, int],
     times: tuple[int, int],
