@@ -181,6 +181,8 @@ def check_batch_header(
     _check_known(header)
     if header.span != header.count:
         raise BadBatch(f"span: a producer's batch covers its {header.count} records, got {header.span}")
+    if header.offset_deltas:
+        raise BadBatch("offset_deltas: a producer's batch has none")
     _check_body(header, body)
 
 

@@ -73,6 +73,7 @@ async def test_each_batch_of_a_request_has_its_own_outcome(node: LocalNode) -> N
         ({"body_size": 3}, "BAD_BATCH"),
         ({"count": 2}, "BAD_BATCH"),
         ({"span": 2}, "BAD_BATCH"),
+        ({"offset_deltas": [0]}, "BAD_BATCH"),
         ({"count": 2**32 - 1, "span": 2**32 - 1}, "BAD_BATCH"),
         ({"encoding": 9}, "BAD_BATCH"),
         ({"codec": 9}, "BAD_BATCH"),
