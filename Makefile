@@ -28,12 +28,13 @@ unexport PYTHONDONTWRITEBYTECODE
 PACKAGES := proto storage raft machine node client local command embedded backup testing
 
 .PHONY: help setup run test test-python test-pythons test-plain operate chaos simulate bench soak compare check docs format lint types imports generated proto sync monitoring links clean coverage fuzz promises mutants test-hosts test-kubernetes
-.PHONY: test-all release test-languages
+.PHONY: test-integration test-all release test-languages
 
 help:
 	@echo 'make run [INPUT=file] [ONCE=1]   start three nodes, and test them with real input'
-	@echo 'make test [PYTEST_ARGS=...]      run the tests that guard every change'
-	@echo 'make test-all                    run the slow ones, too'
+	@echo 'make test [PYTEST_ARGS=...]      run the quick tier: five minutes at most'
+	@echo 'make test-integration            run the rest of CI: clusters, containers, browser, pages, releases'
+	@echo 'make test-all                    run both tiers, with all slow tests'
 	@echo 'make test-python PYTHON=python3.13   run the unit tests under another Python; test-pythons: under each'
 	@echo 'make test-plain                  run the portable tests without the features of Linux'
 	@echo 'make operate                     break a cluster until each alert has fired and cleared; takes minutes'
@@ -49,7 +50,7 @@ help:
 	@echo 'make soak [MINUTES=60]           load a cluster for a long time, and see what grows'
 	@echo 'make compare BASE=COMMIT [ROUNDS=9]   compare the speed of this checkout with that of another commit'
 	@echo 'make fuzz [SECONDS=60] [SEED=N]   feed malformed bytes to every decoder'
-	@echo 'make mutants [ONLY=name,...] [BY=tests|runs]   plant bugs; the tests must find each'
+	@echo 'make mutants [ONLY=name,...] [BY=tests|runs] [MINUTES=N]   plant bugs; the tests must find each'
 	@echo 'make promises [SECONDS=60] [SEED=N] [ONLY=test]   check the guarantees with random calls and faults'
 	@echo 'make test-languages              run the example clients in Go, Rust and Node, and grpcurl'
 	@echo 'make release [BASE=image]        build sdist, wheel, image, SBOM and checksums in dist/; publishes nothing'
@@ -72,15 +73,20 @@ $(STAMP): $(READY)
 run: $(READY)
 	@exec $(BIN)/quorumlog local --directory var $(if $(INPUT),--input $(INPUT)) $(if $(ONCE),--once)
 
-# Unit tests run in parallel; then process clusters and containers, one at a time.
-test: SELECTION := --quick
-test test-all: setup
-ifeq ($(strip $(PYTEST_ARGS)),)
-	@$(BIN)/python -m pytest $(SELECTION) -m 'not cluster and not operate' --numprocesses auto --dist worksteal
-	@$(BIN)/python -m pytest $(SELECTION) -m 'cluster and not operate'
-else
-	@$(BIN)/python -m pytest $(PYTEST_ARGS)
-endif
+# tests/tiers.py defines the tiers. PYTEST_ARGS narrows a target's tests down, or adds options.
+PYTEST := $(BIN)/python -m pytest -m 'not operate'
+PARALLEL := --numprocesses auto --dist worksteal
+
+test: setup
+	@$(PYTEST) --tier quick $(PARALLEL) $(PYTEST_ARGS)
+
+# Clusters and containers run last, one at a time. Exit code 5: PYTEST_ARGS leaves no test in that half.
+test-integration: TIER := --tier integration
+test-integration test-all: setup
+	@$(PYTEST) $(TIER) --clusters none $(PARALLEL) $(PYTEST_ARGS); units=$$?; \
+	[ $$units = 0 ] || [ $$units = 5 ] || exit $$units; \
+	$(PYTEST) $(TIER) --clusters only $(PYTEST_ARGS); clusters=$$?; \
+	[ $$clusters = 5 ] && exit $$units || exit $$clusters
 
 # The unit tests that depend on the version of Python, under another one, in a separate environment.
 test-python:
@@ -93,7 +99,7 @@ test-pythons:
 
 # The portable tests, with the features of Linux turned off: see tests/support/plain_posix.
 test-plain: setup
-	@PYTHONPATH=tests/support/plain_posix $(BIN)/python -m pytest -q --numprocesses auto --dist worksteal \
+	@PYTHONPATH=tests/support/plain_posix $(BIN)/python -m pytest -q $(PARALLEL) \
 		tests/client tests/embedded tests/testing \
 		$(addprefix tests/storage/test_,files.py parts.py deleted.py threads.py platform.py)
 
@@ -143,9 +149,10 @@ fuzz: setup
 
 # Planted bugs, one at a time: the tests of their area and random simulated runs must find each.
 mutants: setup
-	@$(BIN)/python -m tests.mutants $(if $(ONLY),--only $(ONLY)) $(if $(BY),--by $(BY))
+	@$(BIN)/python -m tests.mutants $(if $(ONLY),--only $(ONLY)) $(if $(BY),--by $(BY)) \
+		$(if $(MINUTES),--minutes $(MINUTES))
 
-# Random checks of both promises in docs/guarantees.md; `make test` runs a minute of them with seed 1.
+# Random checks of both promises in docs/guarantees.md; CI runs a minute of them with seed 1.
 promises: export QUORUMLOG_PROMISES_SEED = $(or $(SEED),$(shell $(BIN)/python -c 'import random; print(random.randrange(2**32))'))
 promises: export QUORUMLOG_PROMISES_SECONDS = $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 promises: setup
@@ -210,8 +217,9 @@ test-languages: setup
 release: .venv-release/.installed
 	@.venv-release/bin/python -m deploy.release $(if $(BASE),--base $(BASE))
 
+# Branch coverage of the quick tier; child processes are not measured.
 coverage: setup
-	@$(BIN)/python -m pytest --cov --cov-report=term-missing:skip-covered $(PYTEST_ARGS)
+	@$(PYTEST) --tier quick $(PARALLEL) --cov --cov-report=term-missing:skip-covered $(PYTEST_ARGS)
 
 clean:
 	rm -rf $(VENV) .venv-* .links var build dist docs/_build *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis

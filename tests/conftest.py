@@ -1,11 +1,10 @@
-"""What all tests share: their order, hypothesis' profile, clusters of real processes, the Docker engine."""
+"""What all tests share: hypothesis' profile, clusters of real processes, the Docker engine."""
 
 from __future__ import annotations
 
 import os
 import signal
 import sys
-from collections import Counter
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -19,6 +18,7 @@ from hypothesis import settings
 from quorumlog.proto.invariants import enforce
 from tests.support.compose import build_image, compose_command
 from tests.support.nodes import NodeCluster
+from tests.tiers import pytest_addoption, pytest_collection_modifyitems  # noqa: F401 - hooks
 
 # Speed is not asserted: a busy machine is slow at times, and bench/ measures. A failure shall be repeatable.
 settings.register_profile("quorumlog", deadline=None, print_blob=True)
@@ -46,38 +46,6 @@ def pytest_configure() -> None:
     """Hear Ctrl-C, also if a shell has started the tests in the background: it lets them ignore SIGINT."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption(
-        "--quick", action="store_true", help="run only samples of the tests that are marked slow"
-    )
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Run quick tests first: a broken unit explains a broken cluster, never the other way round."""
-    for item in items:
-        if "/cluster/" in item.path.as_posix():
-            item.add_marker(pytest.mark.cluster)
-    items.sort(key=lambda item: (_has(item, "docker"), _has(item, "cluster")))
-    if config.getoption("quick"):
-        left_out = set(_beyond_samples(items))
-        config.hook.pytest_deselected(items=list(left_out))
-        items[:] = [item for item in items if item not in left_out]
-
-
-def _beyond_samples(items: list[pytest.Item]) -> Iterator[pytest.Item]:
-    cases = Counter[str]()
-    for item in items:
-        if (slow := item.get_closest_marker("slow")) is not None:
-            test, sample = item.nodeid.partition("[")[0], slow.kwargs.get("sample")
-            if sample is None or cases[test] % sample:
-                yield item
-            cases[test] += 1
-
-
-def _has(item: pytest.Item, marker: str) -> bool:
-    return item.get_closest_marker(marker) is not None
 
 
 @pytest.hookimpl(wrapper=True)

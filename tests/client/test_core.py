@@ -6,6 +6,7 @@ import random
 from collections import deque
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
 
@@ -398,6 +399,7 @@ ACTIONS = st.one_of(
 )
 
 
+@pytest.mark.integration
 @settings(max_examples=1000)
 @given(st.lists(ACTIONS, min_size=5, max_size=80))
 def test_whatever_fails_records_are_appended_at_most_once_and_told_the_truth(

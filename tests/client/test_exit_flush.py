@@ -93,6 +93,7 @@ async def run(program: str, *arguments: str) -> str:
     return err.decode()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "program",
     [PLAIN, THREAD, RUN, CLEANUP, LOOP],
@@ -103,6 +104,7 @@ async def test_what_was_accepted_is_delivered_at_the_end(cluster: FakeCluster, p
     assert cluster.partition("one", 0).next_offset == COUNT
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("program", [PLAIN, THREAD, RUN, LOOP, CLOSED_LOOP])
 async def test_what_cannot_be_delivered_in_time_is_counted_on_stderr(
     cluster: FakeCluster, program: str

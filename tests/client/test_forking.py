@@ -134,6 +134,7 @@ log.close()
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("program", [pytest.param(program, id=name) for name, program in PROGRAMS.items()])
 @pytest.mark.slow(sample=4)
 async def test_a_fork(cluster: FakeCluster, program: str, tmp_path: object) -> None:

@@ -62,7 +62,7 @@ def postgres(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     subprocess.run([*control, "stop", "-m", "immediate"], check=True, stdout=subprocess.DEVNULL)
 
 
-@pytest.fixture(params=["sqlite3", "psycopg"])
+@pytest.fixture(params=["sqlite3", pytest.param("psycopg", marks=pytest.mark.integration)])
 def connect(request: pytest.FixtureRequest, tmp_path: Path) -> Connect:
     """How to connect to an empty database."""
     if request.param == "sqlite3":

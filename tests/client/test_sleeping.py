@@ -46,6 +46,7 @@ TO_THE_LEADER: dict[str, Call] = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("awake", ["n1", "n3"])
 @pytest.mark.parametrize("call", READS.values(), ids=READS.keys())
 async def test_one_node_that_is_awake_answers_reads(cluster: FakeCluster, call: Call, awake: str) -> None:
@@ -69,6 +70,7 @@ async def test_a_new_leader_is_found_while_the_old_one_sleeps(cluster: FakeClust
         await call(client)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("call", READS.values(), ids=READS.keys())
 async def test_a_read_that_no_node_answers_ends_as_a_timeout(cluster: FakeCluster, call: Call) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=500, attempt_timeout_ms=HOUR_MS)
@@ -139,6 +141,7 @@ async def test_a_reader_of_the_leader_asks_the_next_one(cluster: FakeCluster) ->
             assert len(await reading) == 3
 
 
+@pytest.mark.integration
 async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> None:
     """Thousands of streams that begin at once are all late, and would be asked for again, at each node."""
     cluster.create("many", partitions=200)

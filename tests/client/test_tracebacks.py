@@ -12,6 +12,8 @@ import sys
 import sysconfig
 from pathlib import Path
 
+import pytest
+
 from quorumlog.client import Client
 from tests.client.conftest import addresses
 from tests.support.fake_node import FakeCluster
@@ -67,6 +69,7 @@ quorumlog.open("orders.log")
 HEAD = "import asyncio, os, quorumlog\nfrom quorumlog.client import *\nSERVERS = os.environ['SERVERS']\n\n"
 
 
+@pytest.mark.integration
 def test_the_traceback_of_a_mistake_is_short(distant: FakeCluster, tmp_path: Path) -> None:
     distant.create("orders")
     with Client(addresses(distant)) as client, client.producer() as producer:

@@ -27,6 +27,7 @@ def packages(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.integration
 def test_mypy_sees_what_serializers_make_of_consumers_and_producers(packages: Path) -> None:
     command = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", str(PROGRAM)]
     command += ["--config-file", str(ROOT / "pyproject.toml"), "--cache-dir", str(packages / "cache")]

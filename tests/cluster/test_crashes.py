@@ -5,6 +5,8 @@ from __future__ import annotations
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.load import Load, check_replica
 from tests.conftest import StartCluster
 from tests.support.nodes import NodeCluster
@@ -16,6 +18,7 @@ SMALL_SEGMENTS = {"log.segment_bytes": "256KiB", "log.segment_entries": 200}
 SEGMENT_HEADER_BYTES = 4096
 
 
+@pytest.mark.quick
 def test_what_was_acknowledged_survives_the_death_of_the_leader(cluster: NodeCluster) -> None:
     cluster.replica("n1").create_topic(TOPIC)
     survivors = cluster.followers()
@@ -55,6 +58,7 @@ def test_leaders_die_one_after_the_other_and_come_back(start_cluster: StartClust
     check_logs_are_equal(cluster)
 
 
+@pytest.mark.quick
 def test_what_was_acknowledged_survives_the_death_of_all_nodes_at_once(start_cluster: StartCluster) -> None:
     cluster = start_cluster(settings=SMALL_SEGMENTS)
     cluster.replica("n1").create_topic(TOPIC)

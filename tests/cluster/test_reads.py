@@ -27,6 +27,7 @@ def test_every_node_serves_all_produced_records(cluster: NodeCluster) -> None:
         eventually(lambda: cluster.replica(node.node_id).values(TOPIC) == values, f"{node.node_id} has all")  # noqa: B023
 
 
+@pytest.mark.quick
 def test_a_follower_shows_its_reader_what_it_just_wrote(cluster: NodeCluster) -> None:
     """Row 44."""
     leader = cluster.wait_for_leader()

@@ -13,6 +13,7 @@ from tests.support.tokens import raft_index_of
 TOPIC = "events"
 
 
+@pytest.mark.quick
 def test_records_produced_at_each_node_end_up_on_all_nodes_in_one_order(cluster: NodeCluster) -> None:
     """Row 42."""
     cluster.replica("n1").create_topic(TOPIC)

@@ -71,6 +71,7 @@ async def test_writing_to_an_existing_topic_needs_confirmation(cluster: FakeClus
     assert cluster.topics["one"][0].next_offset == 0
 
 
+@pytest.mark.integration
 async def test_ctrl_c_prints_the_results_so_far(cluster: FakeCluster) -> None:
     process = await start(cluster, "bench", "produce", "--duration", "10m", "--rate", "500", *JSON)
     async with asyncio.timeout(30 * UNIT_S):

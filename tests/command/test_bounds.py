@@ -96,6 +96,7 @@ async def shell(line: str) -> tuple[int, str]:
     return process.returncode, err.decode()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("line", "code", "message"),
     [

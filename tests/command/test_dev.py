@@ -137,6 +137,7 @@ def test_purge_asks_and_deletes_only_its_own_files(dev: Dev) -> None:
     assert not dev.status()["nodes"]
 
 
+@pytest.mark.integration
 def test_every_command_reports_a_missing_cluster(tmp_path: Path) -> None:
     dev = Dev(tmp_path)
     assert "quorumlog dev start" in dev("dev", "status").stdout

@@ -121,6 +121,7 @@ async def test_verify_reports_a_missing_directory(tmp_path: Path) -> None:
     assert (done.code, done.err) == (1, f"error: {tmp_path / 'none'}: no such directory\n")
 
 
+@pytest.mark.integration
 async def test_topics_created_before_a_failure_are_printed(cluster: FakeCluster) -> None:
     done = await run(cluster, "topic", "create", "first", "one", "third")
     assert (done.code, done.out) == (1, "first: 1 partition\n")
@@ -188,6 +189,7 @@ def test_errors_name_options_instead_of_python_arguments() -> None:
 # Terminals ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_a_terminal_gets_no_control_bytes_from_nodes(form: str) -> None:
     said = "evil\x1b]0;title\x07\x9b2J"

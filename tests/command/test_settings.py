@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import grpc.aio
+import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from quorumlog.local.addresses import free_ports
@@ -13,6 +14,7 @@ from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
 
 
+@pytest.mark.integration
 async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "config", "get")).out.splitlines()
     assert table[0].split() == ["KEY", "VALUE", "FROM"]
@@ -22,6 +24,7 @@ async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: F
     assert (await run(cluster, "cluster", "config", "get", "log.sync")).out == "os\n"
 
 
+@pytest.mark.integration
 async def test_refused_settings_are_reported_with_advice(cluster: FakeCluster) -> None:
     for key, value, code, message in [
         ("log.sync", "never", 1, "error: bad_request"),  # what the node says
@@ -38,6 +41,7 @@ async def test_refused_settings_are_reported_with_advice(cluster: FakeCluster) -
         assert message in done.err
 
 
+@pytest.mark.integration
 async def test_topics_have_sizes_and_times(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", "x", "--count", "30")
     described = (await run(cluster, "topic", "describe", "one", "t")).out.splitlines()

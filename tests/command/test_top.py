@@ -38,6 +38,7 @@ async def test_without_a_terminal_it_prints_reports(cluster: FakeCluster) -> Non
         assert "\nt " in block
 
 
+@pytest.mark.integration
 async def test_the_other_nodes_notice_a_lost_leader(cluster: FakeCluster) -> None:
     process = await start(cluster, *TOP, "-o", "json", "-i", "0.1")
     assert (await next_line(process))["leader_id"] == "n1"

@@ -152,6 +152,7 @@ def shell_environment(servers: str, home: Path) -> dict[str, str]:
 # Blocks that are only parsed.
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("page", pages_with("toml", "yaml", "json"))
 def test_a_page_shows_files_that_can_be_read(page: Path, tmp_path: Path) -> None:
     for block in blocks(page):

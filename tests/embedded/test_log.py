@@ -92,6 +92,7 @@ async def test_administration(open_log: Open, path: Path) -> None:
         assert not (await log.check_stop("n1")).safe
 
 
+@pytest.mark.integration
 async def test_one_at_a_time_opens_a_directory(open_log: Open, path: Path) -> None:
     async with open_log(path):
         with pytest.raises(DirectoryLocked, match=str(path)) as locked:
@@ -209,6 +210,7 @@ async def test_nothing_works_before_it_is_opened_or_after_it_is_closed(path: Pat
         await log.list_topics()
 
 
+@pytest.mark.integration
 def test_what_was_acknowledged_survives_the_process(path: Path) -> None:
     writer = subprocess.Popen([sys.executable, "-c", _WRITER, str(path)], stdout=subprocess.PIPE, text=True)
     assert writer.stdout is not None

@@ -50,6 +50,7 @@ def values(client: Client, topic: str) -> list[bytes | None]:
     return [record.value for record in client.consumer(topic, end="latest", consistency="linearizable")]
 
 
+@pytest.mark.integration
 def test_an_account_is_its_events(tmp_path: Path) -> None:
     log = ("--log", tmp_path / "account")
     assert run("account", *log, "deposit", "50") == "balance: 50.00\n"

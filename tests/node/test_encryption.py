@@ -118,6 +118,7 @@ async def test_a_new_key_lets_no_changed_record_through_a_guard(tmp_path: Path, 
             await write_if_unchanged(log, b"cy", 2)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_a_rewrite_encrypts_old_records_and_retires_keys(
     tmp_path: Path, keys: str, cleanup: str, monkeypatch: pytest.MonkeyPatch

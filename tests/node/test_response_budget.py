@@ -138,15 +138,14 @@ async def test_too_many_overdue_answers_are_cut_and_a_few_are_left(
     monkeypatch.setattr(module, "_OVERDUE_MAX", 2)
     budget = budget_of(node)
     connections = []
-    for _ in range(5):  # one at a time, so that the node takes them in this order
-        connections.append(await stuck(node, FETCH))
-        await until_soon(lambda: len(budget._slots) == len(connections))
-    await until_overdue(budget, 5)
-    await until_soon(lambda: len(budget._slots) == 2)
-    for connection in connections[:3]:
-        assert await asyncio.to_thread(connection.read_until, raw_http2.GOAWAY) is None
-    for connection in connections:
-        connection.close()
+    with contextlib.ExitStack() as opened:
+        for _ in range(5):  # one at a time, so that the node takes them in this order
+            connections.append(opened.enter_context(contextlib.closing(await stuck(node, FETCH))))
+            await until_soon(lambda: len(budget._slots) == len(connections))
+        await until_overdue(budget, 5)
+        await until_soon(lambda: len(budget._slots) == 2)
+        for connection in connections[:3]:
+            assert await asyncio.to_thread(connection.read_until, raw_http2.GOAWAY) is None
     await until_soon(lambda: not budget._slots)
 
 

@@ -182,6 +182,7 @@ async def checked(what: str, make: Callable[[], Any], expected: tuple[type[Excep
     return outcome
 
 
+@pytest.mark.integration
 async def test_any_argument_of_the_producers_methods(both: Both) -> None:
     connect, cluster = both
     for seed, dice in rounds(10):
@@ -212,6 +213,7 @@ async def waited(delivery: Any) -> Any:
     return await delivery
 
 
+@pytest.mark.integration
 async def test_any_argument_of_the_clients_methods(both: Both) -> None:
     connect, cluster = both
     for seed, dice in rounds(10):
@@ -249,6 +251,7 @@ def odd_options(maker: str, dice: random.Random) -> dict[str, Any]:
     return {name: odd(dice) for name in dice.sample(names, dice.choice((1, 1, 2)))}
 
 
+@pytest.mark.integration
 async def test_any_option_of_a_producer(both: Both) -> None:
     connect, cluster = both
     for seed, dice in rounds(10):
@@ -264,6 +267,7 @@ async def test_any_option_of_a_producer(both: Both) -> None:
                     await checked(f"{what}.close", producer.close)
 
 
+@pytest.mark.integration
 async def test_any_option_of_a_consumer(both: Both) -> None:
     connect, cluster = both
     async with connect(addresses(cluster), **QUICK) as client, client.producer() as producer:
@@ -296,6 +300,7 @@ async def read_all(consumer: Any) -> list[Any]:
     return [record async for record in consumer]
 
 
+@pytest.mark.integration
 async def test_any_option_of_a_client(both: Both) -> None:
     connect, cluster = both
     for seed, dice in rounds(10):
@@ -309,6 +314,7 @@ async def test_any_option_of_a_client(both: Both) -> None:
             await checked(f"{what}.close", client.close)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "servers", [9650, None, b"localhost", [], [9650], "", ",", "a b", "\ud800:1", {"a": 1}]
 )

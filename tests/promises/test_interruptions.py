@@ -44,6 +44,7 @@ async def cut_off(work: Any, dice: random.Random) -> Any:
     return asyncio.CancelledError() if waiting.cancelled() else waiting.exception() or waiting.result()
 
 
+@pytest.mark.integration
 async def test_senders_that_are_cut_off(cluster: FakeCluster) -> None:
     """What a cancelled call has not said to be accepted was not, unless it had to wait in the middle."""
     for seed, dice in rounds(5):
@@ -90,6 +91,7 @@ READERS: dict[str, Callable[[Any, random.Random], Any]] = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("reader", [case(reader, name=f"cancelled {reader}") for reader in READERS])
 @pytest.mark.slow(sample=3)
 async def test_readers_that_are_cut_off(cluster: FakeCluster, reader: str) -> None:
@@ -114,6 +116,7 @@ async def check_reader(client: AsyncClient, reader: str, dice: random.Random, ex
                 raise PromiseBroken(f"{len(given)} records were given, the position is {position}")
 
 
+@pytest.mark.integration
 async def test_readers_side_by_side(both: tuple[Connect, FakeCluster]) -> None:
     """Several tasks, or threads, read one consumer by whatever call: each record is given to one of them."""
     connect, cluster = both
@@ -216,6 +219,7 @@ def alarms() -> Iterator[Alarms]:
     made.close()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "reader", [case(name, name=f"signal in {name}") for name in ("next", "getmany", "getone")]
 )

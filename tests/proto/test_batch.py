@@ -40,6 +40,7 @@ records = st.builds(
 )
 
 
+@pytest.mark.integration
 @given(st.lists(records, min_size=1, max_size=20), st.sampled_from(CODECS))
 def test_records_come_back(sent: list[Record], codec: batch_pb2.Codec) -> None:
     header, body = encode_batch(sent, codec)

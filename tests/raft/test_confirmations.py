@@ -388,6 +388,7 @@ class PowerCuts(Cluster):
         self.run_until(is_settled, 30.0)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("policy", [entry_pb2.SYNC_ALWAYS, entry_pb2.SYNC_INTERVAL, entry_pb2.SYNC_OS])
 @pytest.mark.slow(sample=4)

@@ -119,6 +119,7 @@ class TestReads:
 
 
 class TestWeakSyncPolicies:
+    @pytest.mark.integration
     @pytest.mark.parametrize("more", [0, 60])
     @pytest.mark.parametrize("seed", [1, 2, 5, 9])  # if the power loss takes enough of both
     def test_who_remembers_what_a_majority_lost_stops_and_the_majority_goes_on(
@@ -155,6 +156,7 @@ class TestWeakSyncPolicies:
 
 
 class TestMembers:
+    @pytest.mark.integration
     def test_a_new_leader_does_not_promote_a_learner_that_lags(self, cluster: Cluster) -> None:
         """It compared with the commit index of its last heartbeat, and there had been none: 0."""
         leader = settled(cluster)

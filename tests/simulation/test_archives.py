@@ -142,6 +142,7 @@ def crash_at(number: int, policy: str, victim: str, *, power_loss: bool) -> str 
     return steps[number - 1] if node.life > 1 else None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("victim", ["leader", "follower"])
 @pytest.mark.parametrize(("policy", "power_loss"), [("always", False), *((each, True) for each in POLICIES)])
 @pytest.mark.slow(sample=3)
@@ -152,6 +153,7 @@ def test_a_crash_in_each_operation_on_archive_files(victim: str, policy: str, po
     assert operations == {"create", "write", "fsync", "rename", "sync_directory", "unlink"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("victim", ["leader", "follower"])
 @pytest.mark.parametrize("position", [0, 40, -30, -1], ids=["header", "body", "view", "footer"])
 def test_the_scrub_finds_a_damaged_file_and_a_peer_replaces_it(victim: str, position: int) -> None:
@@ -168,6 +170,7 @@ def test_the_scrub_finds_a_damaged_file_and_a_peer_replaces_it(victim: str, posi
     play.end()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("harm", ["flipped", "deleted"])
 def test_damage_that_only_the_cleaner_meets_is_repaired(harm: str) -> None:
     """Else compaction would wait for the scrub."""

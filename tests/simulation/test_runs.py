@@ -22,6 +22,7 @@ def check(seed: int, nodes: int, mix: str | None = None) -> int:
     return outcome.acknowledged
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("nodes", "first"),
     [(3, first) for first in range(0, THREE_NODES, CHUNK)]
@@ -33,6 +34,7 @@ def test_whatever_goes_wrong_nothing_that_was_promised_breaks(nodes: int, first:
     assert acknowledged > 0
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mix", sorted(MIXES))
 @pytest.mark.slow(sample=5)
 def test_every_mix_of_faults(mix: str) -> None:
@@ -44,6 +46,7 @@ def test_every_mix_of_faults(mix: str) -> None:
         check(seed, 3, mix)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mix", ["compact", "power"])
 @pytest.mark.slow(sample=2)
 def test_keys_change_during_faults(mix: str) -> None:

@@ -39,6 +39,7 @@ def under_load(cluster: Cluster, seconds: float) -> int:
     return max(up(node).engine.term for node in cluster.nodes.values()) - before
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("longest_s", [0.4, 0.8])
 @pytest.mark.slow(sample=4)

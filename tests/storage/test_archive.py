@@ -196,6 +196,7 @@ def test_the_search_for_the_newest_needs_no_memory_for_each_record(tmp_path: Pat
     assert found.last_gone == {0: count - 1}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("count", "key_bytes", "value"), [(40_000, 8, None), (100, 100_000, b"v")], ids=["deleted", "long"]
 )

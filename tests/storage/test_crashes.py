@@ -201,6 +201,7 @@ def test_a_kill_at_every_step_recovers(script: Script, seed: int | None) -> None
     assert step > 5
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
 @pytest.mark.slow(sample=3)
 def test_a_power_loss_right_after_the_start_that_follows_a_kill_recovers(script: Script) -> None:

@@ -36,6 +36,7 @@ def work(model: Model) -> list[Callable[[], object]]:
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("operation", ["pwritev", "allocate", "rename", "create"])
 def test_no_space_at_any_call_changes_nothing_and_passes(operation: str) -> None:
     """Row 13."""

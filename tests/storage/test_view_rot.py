@@ -25,6 +25,7 @@ def questions_to(view: SealedView) -> list[Callable[[], object]]:
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("flags", [0, VIEW_WITH_HOLES], ids=["segment", "archive"])
 def test_each_answer_is_right_or_reported_as_damage(flags: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumlog.storage.view._BLOCK_ROWS", 2)

@@ -32,6 +32,7 @@ def read(cluster: LocalCluster, topic: str, node_id: str) -> list[bytes | None]:
         return [record.value for record in consumer]
 
 
+@pytest.mark.quick
 def test_a_killed_leader_is_replaced_and_comes_back(cluster: LocalCluster) -> None:
     topic = cluster.topic("orders")
     producer = cluster.client().producer()
