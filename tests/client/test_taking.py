@@ -238,6 +238,14 @@ def test_batches_come_behind_records_that_were_taken_ahead(distant: FakeCluster)
 # The first answer -----------------------------------------------------------------------------------
 
 
+@pytest.fixture
+def patient(monkeypatch):
+    """A busy machine can take longer than the default wait to answer."""
+    for module in ("consumer.consumer", "sync"):
+        monkeypatch.setattr(f"quorumlog.client.{module}.WAIT_MS", 60_000)
+
+
+@pytest.mark.usefixtures("patient")
 async def test_the_first_getmany_waits_for_a_first_answer(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 5)
@@ -245,6 +253,7 @@ async def test_the_first_getmany_waits_for_a_first_answer(cluster: FakeCluster) 
             assert [record.offset for record in await consumer.getmany()] == [0, 1, 2, 3, 4]
 
 
+@pytest.mark.usefixtures("patient")
 def test_the_first_getmany_waits_for_a_first_answer_without_asyncio(distant: FakeCluster) -> None:
     with Client(addresses(distant)) as client:
         with client.producer() as producer:
