@@ -1,7 +1,7 @@
 """Backups in a real S3-compatible store: SeaweedFS, if it is installed.
 
 micromamba create --prefix var/weed --channel conda-forge seaweedfs
-PATH=$PWD/var/weed/bin:$PATH make test PYTEST_ARGS=tests/backup/test_s3.py
+PATH=$PWD/var/weed/bin:$PATH make test-all PYTEST_ARGS=tests/backup/test_s3.py
 """
 
 from __future__ import annotations
