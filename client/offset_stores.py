@@ -53,22 +53,30 @@ class _Offsets:
         self._table = table
         self._group = ""
         self._fences: dict[TopicPartition, int] = {}
+        self._on_fenced: Callable[[], None] = lambda: None  # set by the consumer, which rewinds
 
     def _row(self, place: TopicPartition) -> tuple[str, str, int]:
         return self._group, *place
+
+    def _refused(self, place: TopicPartition) -> GroupFenced:
+        """The transaction is undone for all its partitions, so a later save would skip records in them."""
+        self._fences.clear()
+        self._on_fenced()
+        return self._fenced(place)
 
     def _fenced(self, place: TopicPartition) -> GroupFenced:
         name = f"{place.topic}/{place.partition}"
         return GroupFenced(f"{name}: another consumer of {self._group} has it: undo the transaction")
 
-
-def _last(records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, int]:
-    """Return the offset behind the last record of each partition."""
-    found: dict[TopicPartition, int] = {}
-    for record in records:
-        place = TopicPartition(record.topic, record.partition)
-        found[place] = max(record.offset + 1, found.get(place, 0))
-    return found
+    def _last(self, records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, int]:
+        """Return the offset behind the last record of each partition. Raises GroupFenced."""
+        found: dict[TopicPartition, int] = {}
+        for record in records:
+            place = TopicPartition(record.topic, record.partition)
+            if record.fence and record.fence != self._fences.get(place):  # read before a rebalance
+                raise self._refused(place)
+            found[place] = max(record.offset + 1, found.get(place, 0))
+        return found
 
 
 class SqlOffsets(_Offsets):
@@ -99,15 +107,15 @@ class SqlOffsets(_Offsets):
     def save(self, connection: Any, *records: Record[Any, Any]) -> None:
         """Keep in a transaction of yours that these records are done.
 
-        Raises GroupFenced if another consumer has one of the partitions. Undo the transaction then, and make
-        another consumer: this one does not give the undone records again.
+        Raises GroupFenced if another consumer has one of the partitions. Roll the transaction back then, and
+        discard the records that you still hold: the consumer resumes at the offsets in the database.
         """
         cursor = connection.cursor()
-        for place, offset in _last(records).items():
+        for place, offset in self._last(records).items():
             row = self._row(place)
             cursor.execute(self._sql(_SAVE, connection), (offset, *row, self._fences.get(place, -1)))
             if cursor.rowcount != 1:
-                raise self._fenced(place)
+                raise self._refused(place)
 
     def _claim(self, connection: Any, cursor: Any, place: TopicPartition, claim: Claim) -> int:
         def execute(statement: str, *values: object) -> int:
@@ -162,11 +170,11 @@ class AsyncpgOffsets(_Offsets):
 
     async def save(self, connection: Any, *records: Record[Any, Any]) -> None:
         """See SqlOffsets.save()."""
-        for place, offset in _last(records).items():
+        for place, offset in self._last(records).items():
             row = self._row(place)
             done = await connection.execute(self._sql(_SAVE), offset, *row, self._fences.get(place, -1))
             if done != "UPDATE 1":
-                raise self._fenced(place)
+                raise self._refused(place)
 
     async def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int:
         row, start = self._row(place), (claim.fence, claim.offset, claim.source)
