@@ -13,7 +13,7 @@ from quorumlog.client.admin import AsyncAdmin
 from quorumlog.client.base import arguments, forking
 from quorumlog.client.base.options import CLIENT_NAMES, CONSUMER_NAMES, PRODUCER_NAMES, with_given
 from quorumlog.client.base.records import K, V
-from quorumlog.client.closing import close_all
+from quorumlog.client.closing import close_all, conclude_consumers
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
 from quorumlog.client.connection.endpoints import Route
 from quorumlog.client.connection.tls import Tls
@@ -134,6 +134,7 @@ class AsyncClient(AsyncAdmin):
 
     async def close(self) -> None:
         """Flush and close the producers and consumers, then the connections. Raises as flush() does."""
+        conclude_consumers(self._connection)
         await self._end(None)
 
     async def _end(self, error: BaseException | None) -> None:

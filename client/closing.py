@@ -5,6 +5,16 @@ from __future__ import annotations
 import asyncio
 
 from quorumlog.client.connection.connection import Connection
+from quorumlog.client.consumer.consumer import AsyncConsumer
+from quorumlog.client.consumer.evidence import Ending
+
+
+def conclude_consumers(connection: Connection) -> None:
+    """Tell the consumers that their client is closed by close(). Call it in the program's thread or task."""
+    ending = Ending.of_close()
+    for part in list(connection.consumers):
+        if isinstance(part, AsyncConsumer):
+            part._core.handover.conclude(ending)
 
 
 async def close_all(connection: Connection, error: BaseException | None) -> None:

@@ -12,7 +12,6 @@ import asyncio
 import datetime as dt
 import os
 import re
-import sys
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
@@ -32,11 +31,13 @@ from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition
+from quorumlog.client.closing import conclude_consumers
 from quorumlog.client.comparing import Comparison, SegmentSum
 from quorumlog.client.connection.endpoints import Route
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.consumer.consumer import WAIT_MS, AsyncConsumer, count_of
 from quorumlog.client.consumer.cursor import OnGap
+from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.options import After, Consistency, End
@@ -255,6 +256,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         self._thread.end(self._consumer.__aexit__(kind, error, trace))
 
     def __iter__(self) -> Consumer[K, V]:
+        self._handover.is_looping = True
         return self
 
     def __next__(self) -> Record[K, V]:
@@ -286,16 +288,17 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         self._thread.run(self._consumer.subscribe(topics))
 
     def close(self) -> None:
-        """Stop reading. A group goes on behind the records that this consumer has given out.
+        """Stop reading, and commit the records that are known to be processed.
 
-        While an exception is handled, as in a `finally`, the last one is not done.
+        The last record of an abandoned loop is redelivered, and so is a batch that was not iterated to its
+        end. Prefer a `with` block: it knows whether the loop ended with an exception.
         """
-        is_failing = sys.exc_info()[0] is not None  # the loop's thread does not see that
-        self._thread.end(self._consumer._end() if is_failing else self._consumer.close())
+        self._handover.conclude(Ending.of_close())
+        self._thread.end(self._consumer.close())
 
     def getone(self) -> Record[K, V]:
         """Return the next record. Raises ClientClosed behind the last one, if there is an end."""
-        for record in self:
+        for record in iter(self.__next__, None):
             return record
         raise ClientClosed("the consumer has read up to its end")
 
@@ -307,17 +310,17 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         count = count_of(max_records)
         if not self._handover.records:
             self._thread.call(self._consumer._hand_over, count, WAIT_MS if timeout_ms is None else timeout_ms)
-        return self._handover.at_most(count)
+        return self._handover.at_most(count, for_user=True)
 
     def getbatch(self, timeout_ms: int | None = None) -> RecordBatch | None:
         """Return the next batch of columns, or None at the end or if nothing came within `timeout_ms`.
 
         Its columns hold bytes: deserializers are for records.
         """
-        self._thread.call(self._consumer._hand_over, None, timeout_ms)
-        self._handover.given = batch = self._handover.batch
-        self._handover.batch = None
-        return batch
+        while self._thread.call(self._consumer._hand_over, None, timeout_ms):
+            if (batch := self._handover.take_batch()) is not None:
+                return batch
+        return None
 
     def batches(self) -> Iterator[RecordBatch]:
         """Iterate over batches of columns: the fast way to read, without an object per record."""
@@ -545,6 +548,7 @@ class Processor(Surface, Generic[K, V]):
     def __init__(self, thread: LoopThread, processor: AsyncProcessor[K, V]) -> None:
         self._thread = thread
         self._processor = processor
+        self._batch: ProcessorBatch[K, V] | None = None  # the latest that reached this thread
         weakref.finalize(self, _let_go, thread, processor._consumer).atexit = False
 
     def __repr__(self) -> str:
@@ -564,10 +568,11 @@ class Processor(Surface, Generic[K, V]):
         self._thread.end(self._processor.__aexit__(kind, error, trace))
 
     def __iter__(self) -> Processor[K, V]:
+        aiter(self._processor)
         return self
 
     def __next__(self) -> ProcessorBatch[K, V]:
-        batch = self._thread.run(self._processor.next_batch())
+        batch = self.next_batch()
         if batch is None:
             raise StopIteration
         return batch
@@ -577,11 +582,12 @@ class Processor(Surface, Generic[K, V]):
 
         If the results cannot be written, the records of that batch come again, after a pause.
         """
-        return self._thread.run(self._processor.next_batch())
+        self._batch = batch = self._thread.run(self._processor._after(self._batch))
+        return batch
 
     def drop(self) -> None:
         """Write nothing of the last batch: its records come again."""
-        self._processor.drop()
+        self._thread.call_soon(self._processor.drop)
 
 
 class Outbox(Surface, Generic[K, V]):
@@ -1510,6 +1516,7 @@ class Client(Admin):
 
     def close(self) -> None:
         """Flush and close the producers and consumers, then the connections. Raises as flush() does."""
+        conclude_consumers(self._client._connection)
         self._thread.end(self._client.close())
 
     def producer(

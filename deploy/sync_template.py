@@ -12,7 +12,6 @@ Generated from the asynchronous classes and deploy/sync_template.py by `make syn
 from __future__ import annotations
 
 import asyncio
-import sys
 import weakref
 from collections.abc import AsyncIterator, Iterator
 from types import TracebackType
@@ -25,7 +24,9 @@ from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import TopicPartition
+from quorumlog.client.closing import conclude_consumers
 from quorumlog.client.consumer.consumer import WAIT_MS, AsyncConsumer, count_of
+from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import OnPartitions
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.client.queue.job import AsyncJob
@@ -102,6 +103,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         self._thread.end(self._consumer.__aexit__(kind, error, trace))
 
     def __iter__(self) -> Consumer[K, V]:
+        self._handover.is_looping = True
         return self
 
     # The handover says why the methods that take from it have no calls between taking and returning.
@@ -124,7 +126,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
             return record
 
     def getone(self):
-        for record in self:
+        for record in iter(self.__next__, None):
             return record
         raise ClientClosed("the consumer has read up to its end")
 
@@ -132,21 +134,21 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         count = count_of(max_records)
         if not self._handover.records:
             self._thread.call(self._consumer._hand_over, count, WAIT_MS if timeout_ms is None else timeout_ms)
-        return self._handover.at_most(count)
+        return self._handover.at_most(count, for_user=True)
 
     def getbatch(self):
-        self._thread.call(self._consumer._hand_over, None, timeout_ms)
-        self._handover.given = batch = self._handover.batch
-        self._handover.batch = None
-        return batch
+        while self._thread.call(self._consumer._hand_over, None, timeout_ms):
+            if (batch := self._handover.take_batch()) is not None:
+                return batch
+        return None
 
     def batches(self):
         while (batch := self.getbatch()) is not None:
             yield batch
 
     def close(self):
-        is_failing = sys.exc_info()[0] is not None  # the loop's thread does not see that
-        self._thread.end(self._consumer._end() if is_failing else self._consumer.close())
+        self._handover.conclude(Ending.of_close())
+        self._thread.end(self._consumer.close())
 
 
 def _in_thread(callback: OnPartitions | None) -> OnPartitions | None:
@@ -214,6 +216,7 @@ class Processor(Surface, Generic[K, V]):
     def __init__(self, thread: LoopThread, processor: AsyncProcessor[K, V]) -> None:
         self._thread = thread
         self._processor = processor
+        self._batch: ProcessorBatch[K, V] | None = None  # the latest that reached this thread
         weakref.finalize(self, _let_go, thread, processor._consumer).atexit = False
 
     def __repr__(self) -> str:
@@ -233,13 +236,21 @@ class Processor(Surface, Generic[K, V]):
         self._thread.end(self._processor.__aexit__(kind, error, trace))
 
     def __iter__(self) -> Processor[K, V]:
+        aiter(self._processor)
         return self
 
     def __next__(self) -> ProcessorBatch[K, V]:
-        batch = self._thread.run(self._processor.next_batch())
+        batch = self.next_batch()
         if batch is None:
             raise StopIteration
         return batch
+
+    def next_batch(self):
+        self._batch = batch = self._thread.run(self._processor._after(self._batch))
+        return batch
+
+    def drop(self):
+        self._thread.call_soon(self._processor.drop)
 
 
 class Outbox(Surface, Generic[K, V]):
@@ -445,6 +456,7 @@ class Client(Admin):
         _connect(self._thread, self._client)
 
     def close(self):
+        conclude_consumers(self._client._connection)
         self._thread.end(self._client.close())
 
     def producer(self):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
@@ -22,6 +21,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.buffer import AnyCursor
 from quorumlog.client.consumer.core import ConsumerCore
 from quorumlog.client.consumer.deserializers import Deserializers
+from quorumlog.client.consumer.evidence import Ending, warn_of_no_progress
 from quorumlog.client.consumer.group.membership import Membership
 from quorumlog.client.consumer.group.partitions import MemberPartitions
 from quorumlog.client.consumer.group.reading import GroupReading
@@ -125,10 +125,8 @@ class AsyncConsumer(Surface, Generic[K, V]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if error is None:
-            await self.close()
-        else:  # the record that the user had in hand is not done
-            await self._end()
+        self._core.handover.conclude(Ending.of_block(error))
+        await self._end()
 
     async def start(self) -> None:
         """Find where to start, and begin to read. The first read does it if you do not."""
@@ -142,6 +140,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
                 )
                 await membership.start()
                 self._membership = membership
+                self._core.handover.is_watched = membership.holdings.options.commit == "after"
                 self._connection.consumers.add(self)
             else:
                 await self._assign_topics()
@@ -171,16 +170,19 @@ class AsyncConsumer(Surface, Generic[K, V]):
                 raise
 
     async def close(self) -> None:
-        """Stop reading. A group goes on behind the records that this consumer has given out.
+        """Stop reading, and commit the records that are known to be processed.
 
-        While an exception is handled, as in a `finally`, the last one is not done.
+        The last record of an abandoned loop is redelivered, and so is a batch that was not iterated to its
+        end. Prefer a `with` block: it knows whether the loop ended with an exception.
         """
-        if sys.exc_info()[0] is None:
-            self._core.handover.given = None
+        self._core.handover.conclude(Ending.of_close())
         await self._end()
 
     async def _end(self) -> None:
         if self._membership is not None:
+            if self._core.handover.lacks_progress and (count := self._group.unprocessed):
+                warn_of_no_progress(count)
+            self._core.handover.lacks_progress = False
             await self._membership.close()
         self._closed = True
         self._connection.consumers.discard(self)
@@ -189,15 +191,16 @@ class AsyncConsumer(Surface, Generic[K, V]):
     # Reading.
 
     def __aiter__(self) -> AsyncConsumer[K, V]:
+        self._core.handover.is_looping = True
         return self
 
     async def __anext__(self) -> Record[K, V]:
         try:
+            if self._membership is not None:
+                await self._membership.turn()  # first: a rebalance may replace the records meanwhile
             while not (records := self._core.handover.records):
                 if not await self._taken(partial(self._core.hand_over, _AT_ONCE, _AT_ONCE_BYTES)):
                     raise StopAsyncIteration
-            if self._membership is not None:
-                await self._membership.turn()
             self._core.handover.given = record = records.popleft()
             return record
         except QuorumlogError as error:
@@ -218,8 +221,8 @@ class AsyncConsumer(Surface, Generic[K, V]):
         """
         deadline = Deadline.after(timeout_s(WAIT_MS if timeout_ms is None else timeout_ms))
         records = await self._taken(partial(self._core.take, count_of(max_records)), deadline)
-        self._core.handover.given = records
-        return records
+        self._core.handover.given = records or None
+        return self._core.handover.copy_of(records)
 
     async def getbatch(self, timeout_ms: int | None = None) -> RecordBatch | None:
         """Return the next batch of columns, or None at the end or if nothing came within `timeout_ms`.
@@ -229,7 +232,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         deadline = None if timeout_ms is None else Deadline.after(timeout_s(timeout_ms))
         batch = await self._taken(self._core.take_batch, deadline)
         self._core.handover.given = batch
-        return batch
+        return None if batch is None else self._core.handover.view_of(batch)
 
     async def batches(self) -> AsyncIterator[RecordBatch]:
         """Iterate over batches of columns: the fast way to read, without an object per record."""
@@ -410,10 +413,15 @@ class AsyncConsumer(Surface, Generic[K, V]):
             if taken and group is not None:
                 await group.given_out(before)
             if taken or not await self._wait_for_more(deadline):
-                if taken and self._tracing is not None:
-                    given: Any = self._core.handover.waiting if taken is True else taken
-                    self._tracing.received(given, began_ns, self._options.group)
+                if taken and (self._tracing is not None or self._core.handover.first is None):
+                    self._received(self._core.handover.waiting if taken is True else taken, began_ns)
                 return taken
+
+    def _received(self, given: Any, began_ns: int) -> None:
+        if given and self._core.handover.first is None:
+            self._core.handover.first = given[0] if isinstance(given, list) else given
+        if self._tracing is not None:
+            self._tracing.received(given, began_ns, self._options.group)
 
     async def _wait_for_more(self, deadline: Deadline | None) -> bool:
         """Return True when something has changed, False at the end or when the time is up."""
@@ -427,6 +435,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
             raise failure
         if self._core.exhausted:
             self._connection.consumers.discard(self)  # nothing is left to be closed
+            await asyncio.sleep(0)  # or a loop around getmany() could not be cancelled
             return False
         self._changed.clear()
         if deadline is not None and deadline.is_over:

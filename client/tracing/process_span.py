@@ -30,7 +30,7 @@ class ProcessSpan:
         if error is not None:
             fail(self._span, error)
 
-    def end(self, error: BaseException) -> None:
+    def end(self, error: BaseException | None) -> None:
         """The program has given up."""
         self.fail(error)
         self._span.end()

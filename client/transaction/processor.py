@@ -16,6 +16,7 @@ from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.retries import Backoff
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.consumer.consumer import AsyncConsumer
+from quorumlog.client.consumer.evidence import Traversal, warn_of_no_progress
 from quorumlog.client.transaction.transaction import AsyncTransaction
 
 if TYPE_CHECKING:
@@ -40,6 +41,7 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
         self._records = records
         self.transaction = transaction
         self._span = span
+        self._traversal = Traversal(len(records))
 
     @overload
     def __getitem__(self, index: int) -> Record[K, V]: ...
@@ -48,13 +50,18 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
     def __getitem__(self, index: slice) -> Sequence[Record[K, V]]: ...
 
     def __getitem__(self, index: int | slice) -> Record[K, V] | Sequence[Record[K, V]]:
-        return self._records[index]
+        found = self._records[index]
+        self._traversal.index(index)
+        return found
 
     def __len__(self) -> int:
         return len(self._records)
 
     def __iter__(self) -> Iterator[Record[K, V]]:
-        return iter(self._records)
+        return self._traversal.over(iter(self._records))
+
+    def __reversed__(self) -> Iterator[Record[K, V]]:
+        return self._traversal.over(reversed(self._records))
 
     def send(
         self,
@@ -72,7 +79,13 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
         with nullcontext() if self._span is None else self._span.active():
             self.transaction.send(topic, value, key, headers, partition, timestamp_ms)
 
-    def _failed(self, error: BaseException) -> None:
+    def _is_complete(self, *, is_first: bool) -> bool:
+        """Say whether there is evidence that the step is finished, although no next one was asked for."""
+        if self._traversal.is_untouched:  # such as a step that only counts its records
+            return is_first and bool(self.transaction._content.records)
+        return self._traversal.is_complete(is_first=is_first)
+
+    def _failed(self, error: BaseException | None) -> None:
         """The program has given up the work on the records."""
         if self._span is not None:
             self._span.end(error)
@@ -93,6 +106,9 @@ class AsyncProcessor(Surface, Generic[K, V]):
     The next step of the loop writes what was sent and the offsets of the batch, all of it or nothing. If that
     fails, or another process has the partitions by then, nothing was written, and the records come again,
     here or there. So the results are those of each record once, whatever dies.
+
+    When the loop is left early, the last step is written only if its batch was iterated to its end and the
+    `with` block ends without an exception.
     """
 
     def __init__(
@@ -113,6 +129,8 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self._idle_ms = idle_ms
         self._batch: ProcessorBatch[K, V] | None = None
         self._failures = 0
+        self._steps = 0
+        self._is_loop_new = False  # so the loop that had the last batch was left
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self._consumer!r}>"
@@ -124,15 +142,19 @@ class AsyncProcessor(Surface, Generic[K, V]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        batch, is_first = self._batch, self._steps == 1
         try:
-            if error is None:
+            if batch is not None and error is None and batch._is_complete(is_first=is_first):
                 await self._finish()
-            elif self._batch is not None:
-                self._batch._failed(error)
+            elif batch is not None:
+                batch._failed(error)
+                if error is None and is_first:
+                    warn_of_no_progress(len(batch))
         finally:
             await self._consumer.__aexit__(kind, error, trace)
 
     def __aiter__(self) -> AsyncProcessor[K, V]:
+        self._is_loop_new = True
         return self
 
     async def __anext__(self) -> ProcessorBatch[K, V]:
@@ -151,6 +173,9 @@ class AsyncProcessor(Surface, Generic[K, V]):
         If the results cannot be written, the records of that batch come again, after a pause.
         """
         wait_ms = _WAIT_MS if self._idle_ms is None else self._idle_ms
+        is_loop_new, self._is_loop_new = self._is_loop_new, False
+        if is_loop_new and self._batch is not None and not self._batch._is_complete(is_first=True):
+            self.drop()
         await self._finish()
         while True:
             try:
@@ -162,12 +187,21 @@ class AsyncProcessor(Surface, Generic[K, V]):
                 group = self._consumer._options.group
                 span = None if self._tracing is None else self._tracing.process(records, group)
                 self._batch = ProcessorBatch(records, self._new_transaction(), span)
+                self._steps += 1
                 return self._batch
             if self._idle_ms is not None:
                 return None
 
+    async def _after(self, received: ProcessorBatch[K, V] | None) -> ProcessorBatch[K, V] | None:
+        """As next_batch(), for a thread whose last call may have been interrupted before it got its batch."""
+        if self._batch is not None and self._batch is not received:
+            self.drop()
+        return await self.next_batch()
+
     def drop(self) -> None:
         """Write nothing of the last batch: its records come again."""
+        if self._batch is not None:
+            self._batch._failed(None)
         self._batch = None
         self._consumer._group.failed(None)
 

@@ -243,7 +243,7 @@ async def test_who_leaves_while_the_leader_changes_gives_back(log: AsyncEmbedded
     assert membership is not None
     membership._stream.break_off()
     await until(lambda: not membership._stream.is_open, "the stream has ended")
-    await consumer.close()
+    await consumer.__aexit__(None, None, None)
     described = await log.describe_group("billing")
     assert (described.offsets, described.members) == ({ONE: 4}, ())
 
@@ -596,7 +596,7 @@ async def test_a_program_that_asks_for_nothing_loses_its_partitions_if_the_group
         )
         assert lost == [ONE]
         waiting = asyncio.create_task(slow.getmany(timeout_ms=60_000))
-        await other.close()
+        await other.__aexit__(None, None, None)
         async with log.producer() as producer:
             await producer.send("one", b"new")
         assert [record.value for record in await waiting] == [b"new"]

@@ -63,6 +63,9 @@ class MemberPartitions:
         self._outcome: Callable[[], Awaitable[bool]] | None = None  # of a transaction: see failed()
         self._calling = asyncio.Lock()  # one callback at a time
         self._committing = asyncio.Lock()  # an older commit that is tried again must not undo a newer one
+        self._is_undone = False  # a transaction in the program's own database was fenced
+        if hasattr(options.offsets, "_on_fenced"):
+            options.offsets._on_fenced = self._undone  # type: ignore[union-attr]
 
     def __bool__(self) -> bool:
         return bool(self._grants)
@@ -106,6 +109,11 @@ class MemberPartitions:
     def grants(self) -> list[service_pb2.GroupOffset]:
         """The grants that it reads by. The leader gives the others again."""
         return [self._grants[partition] for partition in self._read]
+
+    @property
+    def unprocessed(self) -> int:
+        """The number of offsets that were delivered and would be redelivered."""
+        return sum(self._reading.position(each) - self._reading.done(each) for each in self._read)
 
     @property
     def _read(self) -> Collection[TopicPartition]:
@@ -257,7 +265,7 @@ class MemberPartitions:
             async with self._committing:
                 while True:
                     try:
-                        return await self._commit(grants, offsets)
+                        return await self._commit(grants, offsets, is_explicit=True)
                     except (errors.Unavailable, errors.OutcomeUnknown) as error:  # a repeat changes nothing
                         unknown = error if isinstance(error, errors.OutcomeUnknown) else unknown
                         pause_s = retry.after(error, time.monotonic())
@@ -267,15 +275,25 @@ class MemberPartitions:
                     await asyncio.sleep(pause_s)
 
     async def _commit(
-        self, grants: Mapping[TopicPartition, _Grant], offsets: Mapping[TopicPartition, int]
+        self,
+        grants: Mapping[TopicPartition, _Grant],
+        offsets: Mapping[TopicPartition, int],
+        *,
+        is_explicit: bool = False,
     ) -> None:
-        """Try once."""
+        """Try once. `is_explicit`: the program has asked for it."""
         if not grants:
             return
         await self._stream.commit(
             [_commit_of(grant, offsets[partition]) for partition, grant in grants.items()]
         )
-        self._committed |= {partition: offsets[partition] for partition in _kept(grants, self._grants)}
+        kept = {partition: offsets[partition] for partition in _kept(grants, self._grants)}
+        self._committed |= kept
+        if is_explicit:
+            self._reading.confirm(kept)
+        for partition, grant in grants.items():
+            if (grant.topic_id, grant.partition) in self._landed:  # this commit is newer, also if it is lower
+                self._landed[grant.topic_id, grant.partition] = grant.granted_at, offsets[partition]
 
     def _settling(
         self, offsets: Mapping[TopicPartition, int], *, alone: bool = False
@@ -397,8 +415,17 @@ class MemberPartitions:
             offset = self._committed[partition] if outcome is None else self._reading.position(partition)
             self._reading.go_back(partition, offset)
 
+    def _undone(self) -> None:
+        """Rewind to the offset store before anything more is given out. Any thread may call it."""
+        self._is_undone = True
+        self._reading.withdraw()
+
     async def settle(self) -> None:
         """Learn what became of the last transaction, before anything more is given out."""
+        if self._is_undone:
+            self._is_undone = False
+            self._stream.break_off()  # the leader gives the partitions again, and they are claimed again
+            await self.lose()
         outcome = self._outcome
         if outcome is None:
             return

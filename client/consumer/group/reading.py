@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
 from quorumlog.client.base.topic_partition import TopicPartition
@@ -23,6 +24,7 @@ class GroupReading:
         self._on_gap = on_gap
         self._halted: set[TopicPartition] = set()  # by hold(), not by the user
         self._before: dict[TopicPartition, object] = {}  # what the user had in hand when it came here
+        self._confirmed: dict[TopicPartition, int] = {}  # by an explicit commit, which is evidence, too
 
     @property
     def partitions(self) -> Collection[TopicPartition]:
@@ -65,9 +67,18 @@ class GroupReading:
             self._core.seek(self._core.cursors[partition].at(offset))
             self._follow()
 
+    def withdraw(self) -> None:
+        """Discard the records that wait for the user, whose next call then reaches the event loop."""
+        self._core.handover.records = deque()
+
     def moved(self, partition: TopicPartition) -> None:
         """The position is another: what the user has in hand does not count there any more."""
         self._before[partition] = self._core.handover.given
+        self._confirmed.pop(partition, None)
+
+    def confirm(self, offsets: Mapping[TopicPartition, int]) -> None:
+        """The user has committed these: the records before them are done, also within a batch."""
+        self._confirmed.update(offsets)
 
     def is_in_hand(self, partition: TopicPartition) -> bool:
         """Does the user work on a record of this partition?"""
@@ -81,7 +92,7 @@ class GroupReading:
         position = self._core.position(partition)
         given = self._core.handover.given
         in_hand = None if given is self._before[partition] else first_offset(given, partition)
-        return position if in_hand is None else min(position, in_hand)
+        return position if in_hand is None else min(position, max(in_hand, self._confirmed.get(partition, 0)))
 
     def position(self, partition: TopicPartition) -> int:
         """Return the offset behind the last record that the user has got."""

@@ -1,0 +1,149 @@
+"""The evidence that a program has processed what it was given last, for every mode that commits by itself.
+
+Asking for more is always evidence. Otherwise it depends on how the program ends:
+
+    what it was given    `with` ends normally    close()    an exception
+    a single record      processed               (*)        redelivered
+    a batch              if it was iterated to its end      redelivered
+
+(*) A program that takes just one record or batch and closes could never make progress. So the first delivery
+also counts if it was taken outside a loop, or if it is a batch whose every record was read by index.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import fields
+from enum import Enum
+from itertools import chain
+from typing import Any, SupportsIndex, TypeVar
+
+from quorumlog.client.base.records import Record, RecordBatch
+
+log = logging.getLogger("quorumlog.client")
+
+_Item = TypeVar("_Item")
+
+
+class Ending(Enum):
+    """How a program stops reading."""
+
+    BLOCK = "a `with` block ended normally"
+    CLOSE = "close() was called"
+    FAILURE = "an exception is in flight, or ended the program"
+
+    @classmethod
+    def of_block(cls, error: BaseException | None) -> Ending:
+        return cls.BLOCK if error is None else cls.FAILURE
+
+    @classmethod
+    def of_close(cls) -> Ending:
+        """Call it in the program's thread or task: only there is the exception visible."""
+        has_crashed = hasattr(sys, "last_value") and not threading.main_thread().is_alive()  # in `atexit`
+        return cls.FAILURE if has_crashed or sys.exc_info()[0] is not None else cls.CLOSE
+
+
+class Traversal:
+    """How far the program has gone through a batch of `size` records."""
+
+    __slots__ = ("_indexed", "_is_finished", "_size")
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self._is_finished: bool | None = None  # of the latest iteration; None: there was none
+        self._indexed: set[int] = set()
+
+    def over(self, items: Iterator[_Item]) -> Iterator[_Item]:
+        """Return an iterator that notes its end, without a Python call for each item."""
+        self._is_finished = False
+        return chain(items, self._finish())
+
+    def _finish(self) -> Iterator[Any]:
+        self._is_finished = True
+        yield from ()
+
+    def index(self, index: SupportsIndex | slice) -> None:
+        """Note the records that the program has read by a valid index or slice."""
+        if isinstance(index, slice):
+            self._indexed.update(range(self._size)[index])
+        else:
+            self._indexed.add(index.__index__() % self._size)
+
+    @property
+    def is_untouched(self) -> bool:
+        return self._is_finished is None and not self._indexed
+
+    def is_complete(self, *, is_first: bool) -> bool:
+        """Say whether the batch counts as processed, unless the program has failed."""
+        if self._is_finished is None:
+            return is_first and len(self._indexed) >= self._size
+        return self._is_finished
+
+
+class TraversedList(list[_Item]):
+    """The program's own copy of a batch, which notes how it is read."""
+
+    def __init__(self, items: Iterable[_Item], traversal: Traversal) -> None:
+        super().__init__(items)
+        self._traversal = traversal
+
+    def __iter__(self) -> Iterator[_Item]:
+        return self._traversal.over(super().__iter__())
+
+    def __reversed__(self) -> Iterator[_Item]:
+        return self._traversal.over(super().__reversed__())
+
+    def __getitem__(self, index: Any) -> Any:
+        found = super().__getitem__(index)
+        self._traversal.index(index)
+        return found
+
+    def pop(self, index: SupportsIndex = -1) -> _Item:
+        found = super().pop(index)
+        if not self:
+            self._traversal.index(slice(None))
+        return found
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, (list(self),)
+
+
+class TraversedBatch(RecordBatch):
+    """A batch of columns that notes how its records, keys and values are read."""
+
+    _traversal: Traversal
+
+    @classmethod
+    def of(cls, batch: RecordBatch, traversal: Traversal) -> TraversedBatch:
+        made = cls(*(getattr(batch, field.name) for field in fields(RecordBatch)))
+        object.__setattr__(made, "_traversal", traversal)
+        return made
+
+    def __new__(cls, *arguments: Any, **keywords: Any) -> TraversedBatch:
+        made = object.__new__(cls)
+        object.__setattr__(made, "_traversal", Traversal(sys.maxsize))  # a copy proves nothing
+        return made
+
+    @property
+    def values(self) -> Sequence[bytes | None]:
+        return TraversedList(super().values, self._traversal)
+
+    @property
+    def keys(self) -> Sequence[bytes | None] | None:
+        keys = super().keys
+        return None if keys is None else TraversedList(keys, self._traversal)
+
+    def records(self) -> Iterator[Record]:
+        return self._traversal.over(super().records())
+
+
+def warn_of_no_progress(count: int) -> None:
+    """Say why a program that ends like this every time gets the same records every time."""
+    log.warning(
+        "%d record(s) will be redelivered, because nothing shows that they were processed: "
+        "iterate a batch to its end, and leave a loop over single records inside a `with` block",
+        count,
+    )
