@@ -22,7 +22,7 @@ _OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_send_message_length", MESSAGE_BYTES_MAX),
     # gRPC's own pauses of 1 s to 2 min between connection attempts would be most of a failover.
     ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 100),
+    ("grpc.min_reconnect_backoff_ms", 1000),  # no pause: the time that one attempt, with its handshake, gets
     ("grpc.max_reconnect_backoff_ms", 1000),
     # A name is looked up again with each attempt: gRPC's own pause of 30 s would outlast a node that moves.
     ("grpc.dns_min_time_between_resolutions_ms", 100),
