@@ -168,24 +168,24 @@ class WireLink:
     async def _dial(self, address: str) -> None:
         wire, _ = self._wires[address]
         host, _, port = wire.rpartition(":")
-        hello = self._hello(address)
-        connection: ClientConnection | None = None
+        connection = ClientConnection(address, self._hello(address), self._ended)
         try:
             async with asyncio.timeout(_DIAL_S):
-                _, connection = await asyncio.get_running_loop().create_connection(
-                    lambda: ClientConnection(address, hello, self._ended),
+                await asyncio.get_running_loop().create_connection(
+                    lambda: connection,
                     host.strip("[]"),
                     int(port),
                     ssl=_context(self._tls) if self._tls is not None else None,
                 )
                 await connection.welcomed()
-            self._connections[address], connection = connection, None
+            self._connections[address] = connection
         except (OSError, ssl.SSLError, TimeoutError, errors.UnknownOption) as error:
             log.debug("%s: no fast wire at %s: %s", address, wire, error)
             self._not_before_s[address] = time.monotonic() + _AGAIN_S
         finally:
             del self._dialling[address]
-            if connection is not None:
+            # A cancelled dial may have connected. Its orderly TLS shutdown could outlast the event loop.
+            if hasattr(connection, "transport") and self._connections.get(address) is not connection:
                 connection.transport.abort()
 
     def _ended(self, connection: ClientConnection) -> None:

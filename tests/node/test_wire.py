@@ -9,8 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import uvloop
 
 from quorumlog.client import AsyncClient, PermissionDenied
+from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.node.service import response_budget
 from quorumlog.node.wire import connection as module
 from quorumlog.proto import service_pb2
@@ -289,3 +291,28 @@ async def test_a_client_goes_over_it_with_tls(guarded: LocalNode, authority: Tes
         with pytest.raises(PermissionDenied):
             async with client.producer() as producer:
                 await producer.send("orders", b"1")
+
+
+async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded, authority, monkeypatch):
+    """uvloop answers a cancelled dial with a TLS shutdown, which outlasts the loop of a short command."""
+    greeted, greet = [], ClientConnection.greet
+
+    async def program():
+        def cancel_the_dial(connection, hello):
+            greet(connection, hello)
+            greeted.append(connection)
+            client._connection._link._dialling[connection.address].cancel()
+
+        monkeypatch.setattr(ClientConnection, "greet", cancel_the_dial)
+        client = AsyncClient(guarded.address, tls=authority.client("admin"))
+        await client.connect()
+        listing = asyncio.create_task(client.list_topics())
+        await until(lambda: bool(greeted))
+        for _ in range(5):  # too few turns for a round trip
+            await asyncio.sleep(0)
+        ended = greeted[0].ended.done()
+        await asyncio.wait([listing])
+        await client.close()
+        return ended
+
+    assert await asyncio.to_thread(uvloop.run, program())
