@@ -402,7 +402,7 @@ OURS: Final[Sequence[Mutant]] = (
         function="Leader.confirmed",
         before="weak = min(synced, self._engine.commit_index)",
         after="weak = synced",
-        tests=("tests/raft/test_confirmations.py",),
+        tests=("tests/raft/test_planted.py",),
         runs=Runs("partitions", nodes=5),
     ),
     Mutant(
@@ -526,8 +526,9 @@ OURS: Final[Sequence[Mutant]] = (
         function="Proposer._entry_of",
         before="max(self._wall_clock_ms(), self._machine.time_ms, self._entry_time_ms)",
         after="self._wall_clock_ms()",
-        tests=("tests/raft/test_retention.py",),
+        tests=("tests/raft/test_planted.py",),
         runs=Runs("clocks"),
+        unseen={"runs": "the state machine also keeps its time from falling: a second guard"},
     ),
     Mutant(
         name="a-reader-sees-what-a-topic-lost",
