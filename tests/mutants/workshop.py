@@ -18,8 +18,7 @@ from tests.mutants.mutant import Mutant
 from tests.test_packages import FOLDERS
 
 PACKAGES: Final = [folder for folder in FOLDERS if folder != "quorumlog"]
-TIMEOUT_S: Final = 1200.0  # of one side's judging; a mutant that hangs it was noticed
-_HUNG: Final = f"nothing ended within {TIMEOUT_S:g} s"
+TIMEOUT_S: Final = 3600.0  # of one side's judging
 _PYTEST: Final = ("-m", "pytest", "--exitfirst", "--quiet", "--tb=line", "-p", "no:cacheprovider")
 
 
@@ -59,8 +58,8 @@ class Workshop:
     def noticed_by_tests(self, mutant: Mutant) -> str | None:
         """Run the tests of the mutant's area with it planted; return what noticed. Raises Unsound."""
         output = self._failure(mutant, [*_PYTEST, *mutant.tests])
-        if output is None or output == _HUNG:
-            return output
+        if output is None:
+            return None
         test = _found(r"^(?:FAILED|ERROR) (tests/.*?)(?: - .*)?$", output)
         self._check_sound(test, [*_PYTEST, test])
         return test
@@ -71,8 +70,8 @@ class Workshop:
         command = ["-m", "tests.simulation", "--stop", "--workers", "1", "--nodes", str(runs.nodes)]
         command += ["--mix", runs.mix] if runs.mix else []
         output = self._failure(mutant, [*command, "--seeds", str(runs.seeds), "--from", str(runs.first)])
-        if output is None or output == _HUNG:
-            return output
+        if output is None:
+            return None
         violation = _found(r"^(seed \d+ .{0,140})", output)
         self._check_sound(violation, [*command, "--seeds", "1", "--from", violation.split()[1]])
         return violation
@@ -112,13 +111,13 @@ class Workshop:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            start_new_session=True,
+            process_group=0,
         ) as process:
             try:
                 output, _ = process.communicate(timeout=TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 os.killpg(process.pid, signal.SIGKILL)
-                return 1, _HUNG
+                raise Unsound(f"no result within {TIMEOUT_S:g} s") from None
             except BaseException:
                 os.killpg(process.pid, signal.SIGKILL)
                 raise
