@@ -102,7 +102,7 @@ def test_what_everybody_installs_is_small() -> None:
     megabytes = sum(row.megabytes for row in always)
     assert len(always) <= PACKAGES_MAX
     assert megabytes <= MEGABYTES_MAX
-    said = re.search(r"(\d+) packages and (\d+) MB\. What only", PAGE.read_text())
+    said = re.search(r"(\d+) packages and (\d+) MB\. ", PAGE.read_text())
     assert said is not None
     assert (int(said[1]), int(said[2])) == (len(always), pytest.approx(megabytes, abs=2))
 

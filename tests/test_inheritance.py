@@ -7,10 +7,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parent.parent
 INTERRUPTED = "tests/command/test_mishaps.py::test_ctrl_c_while_the_command_loads_gives_no_traceback"
 
 
+@pytest.mark.integration
 def test_an_ignored_interrupt_is_heard_again() -> None:
     """A shell ignores SIGINT for what it runs in the background: `make test &`."""
     script = f"import signal, os; signal.signal({signal.SIGINT:d}, signal.SIG_IGN); os.execv(*{{}})"

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 
 import pytest
 
+_CLUSTER_FOLDERS = {"abuse", "cluster"}
 # The tests in these folders, or with these fixtures, need programs that a contributor may not have.
 _INTEGRATION_FOLDERS = {"deploy", "operate"}
 _INTEGRATION_FIXTURES = {"browser", "bucket", "docker_engine", "postgres"}
@@ -27,7 +28,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Select the tier, and run units first: a broken unit explains a broken cluster, never the reverse."""
     for item in items:
-        if item.path.parent.name == "cluster":
+        if item.path.parent.name in _CLUSTER_FOLDERS:
             item.add_marker(pytest.mark.cluster)
     items.sort(key=lambda item: (_has(item, "docker"), _has(item, "cluster"), _tier_of(item) != "quick"))
     left_out: set[pytest.Item] = set()

@@ -40,13 +40,6 @@ TOPIC = "abused"
 _TRACE = re.compile(r"^(Traceback|\S+ \S+ CRITICAL )|unexpected error|was never retrieved", re.MULTILINE)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Everything here starts processes."""
-    for item in items:
-        if "/abuse/" in item.path.as_posix():
-            item.add_marker(pytest.mark.cluster)
-
-
 class Abused:
     """A cluster, and who leads it."""
 

@@ -75,6 +75,7 @@ def connect(request: pytest.FixtureRequest, tmp_path: Path) -> Connect:
     return lambda: psycopg.connect(address)
 
 
+@pytest.mark.integration
 def test_a_later_fence_stops_the_owner_before(connect: Connect) -> None:
     old, new = SqlOffsets(connect), SqlOffsets(connect)
     old.create_table()

@@ -271,6 +271,7 @@ def test_a_handler_that_wants_to_exit(tmp_path: Path, monkeypatch: pytest.Monkey
             queue.run(None)  # type: ignore[arg-type]
 
 
+@pytest.mark.integration
 def test_a_queue_that_no_one_holds_gives_its_jobs_back(tmp_path: Path) -> None:
     with quorumlog.open(tmp_path / "log") as log:
         log.create_topic("jobs")

@@ -72,6 +72,7 @@ async def test_consumers_share_a_partition(log: AsyncEmbeddedLog) -> None:
     assert [(each.kind, each.lag) for each in await log.list_groups()] == [("queue", 0)]
 
 
+@pytest.mark.integration
 async def test_a_job_that_fails_comes_again_and_ends_as_a_dead_letter(log: AsyncEmbeddedLog) -> None:
     attempts = Counter[int]()
 
@@ -143,6 +144,7 @@ async def test_what_is_not_settled_goes_to_others_at_once(log: AsyncEmbeddedLog)
     assert len(attempts) == 38
 
 
+@pytest.mark.integration
 async def test_jobs_of_a_consumer_that_is_gone_count_as_failed(
     log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,6 +196,7 @@ async def test_a_seek_ends_what_is_in_hand(log: AsyncEmbeddedLog) -> None:
         assert len(await done_by(queue)) == 40
 
 
+@pytest.mark.integration
 async def test_delayed_jobs(log: AsyncEmbeddedLog) -> None:
     await log.create_topic("later")
     queue = log.queue("later", **IDLE)
@@ -229,6 +232,7 @@ async def test_delayed_jobs(log: AsyncEmbeddedLog) -> None:
         await log.create_topic("_later.1")
 
 
+@pytest.mark.integration
 async def test_a_queue_is_paused_and_resumed(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", **IDLE) as queue:
         await (await anext(queue)).ack()
@@ -247,6 +251,7 @@ async def test_a_queue_is_paused_and_resumed(log: AsyncEmbeddedLog) -> None:
     assert len(await done_by(log.queue("jobs", group="mail", idle_ms=int(2_000 * UNIT_S)))) == 40
 
 
+@pytest.mark.integration
 async def test_limits(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", **IDLE) as queue:
         await (await anext(queue)).ack()

@@ -84,6 +84,7 @@ async def test_a_read_that_no_node_answers_ends_as_a_timeout(cluster: FakeCluste
     assert failed.value.attempts
 
 
+@pytest.mark.integration
 async def test_a_write_is_under_way_at_one_node_only_and_ends_as_unknown(cluster: FakeCluster) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=1000, attempt_timeout_ms=HOUR_MS)
     async with asyncio.timeout(20 * UNIT_S), client:
@@ -95,6 +96,7 @@ async def test_a_write_is_under_way_at_one_node_only_and_ends_as_unknown(cluster
     assert [node.arrived.count("CreateTopic") for node in cluster.nodes.values()] == [1, 0, 0]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("known", [False, True], ids=["of a new client", "of one that has sent before"])
 async def test_a_delivery_ends_in_its_time_whatever_is_waited_for(cluster: FakeCluster, known: bool) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=HOUR_MS, attempt_timeout_ms=HOUR_MS)

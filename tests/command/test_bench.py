@@ -31,6 +31,7 @@ async def test_producing_is_measured_and_its_topic_deleted(cluster: FakeCluster)
     assert sorted(cluster.topics) == ["one", "t"]
 
 
+@pytest.mark.integration
 async def test_an_open_loop_takes_the_planned_time(cluster: FakeCluster) -> None:
     found = result(
         await run(cluster, "bench", "produce", "--records", "100", "--rate", "200", "-z", "lz4", *JSON)
@@ -46,6 +47,7 @@ async def test_consuming_fills_a_new_topic_first(cluster: FakeCluster) -> None:
     assert sorted(cluster.topics) == ["one", "t"]
 
 
+@pytest.mark.integration
 async def test_end_to_end(cluster: FakeCluster) -> None:
     found = result(await run(cluster, "bench", "both", "t", "-y", "--records", "300", "--rate", "600", *JSON))
     assert found["produce"]["records"] == found["end_to_end"]["records"] == 300
@@ -98,6 +100,7 @@ async def test_a_failure_is_reported_with_the_results_so_far(cluster: FakeCluste
     assert "error: " in done.err
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "arguments",
     [

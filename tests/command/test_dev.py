@@ -159,6 +159,7 @@ def test_an_invalid_number_of_nodes_is_refused(
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.integration
 def test_data_of_another_number_of_nodes_is_left_alone(tmp_path: Path) -> None:
     dev = Dev(tmp_path)
     dev.directory.mkdir(parents=True)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
+
 from quorumlog.local.addresses import free_ports
 from tests.command.test_main import Done, run
 from tests.support.fake_node import FakeCluster
@@ -14,6 +16,7 @@ def checks(done: Done) -> dict[tuple[str, str], dict[str, Any]]:
     return {(check["name"], check["subject"]): check for check in json.loads(done.out)["checks"]}
 
 
+@pytest.mark.integration
 async def test_values_that_an_old_node_does_not_report_are_unknown(cluster: FakeCluster) -> None:
     done = await run(cluster, "doctor", "-o", "json")
     found = checks(done)
@@ -25,6 +28,7 @@ async def test_values_that_an_old_node_does_not_report_are_unknown(cluster: Fake
         assert "version does not report it" in found[name, "n2"]["found"]
 
 
+@pytest.mark.integration
 async def test_a_stopped_node_is_a_failure(cluster: FakeCluster) -> None:
     gone = cluster.nodes["n3"].address
     await cluster.nodes["n3"].stop()
@@ -40,6 +44,7 @@ async def test_a_stopped_node_is_a_failure(cluster: FakeCluster) -> None:
     assert "if one more fails, all writes fail" in done.out
 
 
+@pytest.mark.integration
 async def test_a_missing_leader_is_a_failure(cluster: FakeCluster) -> None:
     cluster.leader = None
     done = await run(cluster, "doctor", "-o", "json")

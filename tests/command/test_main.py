@@ -106,6 +106,7 @@ async def test_consume_prints_the_lines_that_produce_sent(cluster: FakeCluster) 
     assert process.returncode == 0
 
 
+@pytest.mark.integration
 async def test_keys_headers_and_acknowledgements(cluster: FakeCluster) -> None:
     produced = await run(
         cluster, "produce", "one", "-K", "=", "-H", "h:v", "-Z", "-o", "json", stdin=b"k=v\nplain\nk="
@@ -120,6 +121,7 @@ async def test_keys_headers_and_acknowledgements(cluster: FakeCluster) -> None:
     assert records[0]["headers"] == [{"name": "h", "value": "v"}]
 
 
+@pytest.mark.integration
 async def test_bytes_that_are_not_text_are_base64_in_json(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", "-k", "k", stdin=b"\xff\xfe\n")
     (record,) = (await run(cluster, "consume", "one", "-e", "-J")).json
@@ -149,6 +151,7 @@ async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
         assert (await run(cluster, "consume", "one", *arguments)).out.split() == expected, arguments
 
 
+@pytest.mark.integration
 async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeCluster) -> None:
     produced = await run(cluster, "produce", "one", stdin=b"a\n" + b"x" * (1 << 21) + b"\nb\n")
     assert produced.code == 1
@@ -156,6 +159,7 @@ async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeClus
     assert (await run(cluster, "consume", "one", "-e")).out == "a\nb\n"
 
 
+@pytest.mark.integration
 async def test_following_prints_at_once_and_ctrl_c_ends_it(cluster: FakeCluster) -> None:
     consuming = await start(cluster, "consume", "one")
     producing = await start(cluster, "produce", "one")
@@ -204,6 +208,7 @@ async def test_records_are_printed_as_a_template_says(cluster: FakeCluster) -> N
     assert "value" not in described
 
 
+@pytest.mark.integration
 async def test_an_unknown_letter_is_reported_with_the_valid_ones(cluster: FakeCluster) -> None:
     done = await run(cluster, "consume", "one", "-f", "%t %x")
     assert done.err.startswith(
@@ -302,6 +307,7 @@ async def test_quiet_prints_only_problems(cluster: FakeCluster) -> None:
     assert "hint" not in unknown.err
 
 
+@pytest.mark.integration
 async def test_verbose_logs_to_stderr(cluster: FakeCluster) -> None:
     done = await run(cluster, "topic", "ls", "-v", "-o", "json")
     assert len(done.json) == 1
@@ -378,6 +384,7 @@ async def test_the_state_of_the_cluster(cluster: FakeCluster) -> None:
     assert status["leader_id"] == "n1"
 
 
+@pytest.mark.integration
 async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: FakeCluster) -> None:
     await cluster.nodes["n3"].stop()
     cluster.leader = None
@@ -529,6 +536,7 @@ async def test_the_input_may_be_a_file(cluster: FakeCluster, tmp_path: Path) -> 
 # Shared descriptors ---------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 async def test_a_pause_of_a_non_blocking_input_is_not_its_end(cluster: FakeCluster) -> None:
     """`(echo 1; sleep 1; echo 2) | quorumlog produce`, if another process has set O_NONBLOCK."""
     reading, writing = os.pipe()

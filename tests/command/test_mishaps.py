@@ -28,6 +28,7 @@ from tests.command.test_main import COMMAND, read_terminal, run
 from tests.support.fake_node import FakeCluster
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -108,6 +109,7 @@ def test_ctrl_c_before_the_first_step_leaves_no_unawaited_coroutine(
 # Files and directories ------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["missing", "."])
 async def test_an_unreadable_file_is_reported_before_the_first_request(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
@@ -133,6 +135,7 @@ async def test_topics_created_before_a_failure_are_printed(cluster: FakeCluster)
 # Missing nodes --------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 async def test_health_prints_json_even_without_a_node() -> None:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
@@ -146,6 +149,7 @@ async def test_health_prints_json_even_without_a_node() -> None:
     assert "hint: no process listens there" in as_text.err
 
 
+@pytest.mark.integration
 async def test_health_reports_an_unknown_service() -> None:
     server = grpc.aio.server()
     servicer = health.aio.HealthServicer()

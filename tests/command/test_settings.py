@@ -54,6 +54,7 @@ async def test_topics_have_sizes_and_times(cluster: FakeCluster) -> None:
     assert partition["first_append_time_ms"] == partition["last_append_time_ms"] > 0
 
 
+@pytest.mark.integration
 async def test_health_waits_for_a_node_that_starts(cluster: FakeCluster) -> None:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"

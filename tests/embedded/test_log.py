@@ -180,6 +180,7 @@ async def test_a_node_of_a_larger_cluster_is_refused(
         pass
 
 
+@pytest.mark.integration
 async def test_damage_is_reported_and_nothing_is_cut_off(open_log: Open, path: Path) -> None:
     async with open_log(path) as log:
         await log.ensure_topic("orders")

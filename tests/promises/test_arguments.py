@@ -231,6 +231,7 @@ async def check_client(client: Any, dice: random.Random) -> None:
     await client.describe_topic("one")
 
 
+@pytest.mark.integration
 async def test_any_argument_of_an_embedded_logs_methods(tmp_path: Path) -> None:
     for seed, dice in rounds(3):
         with reported(seed):

@@ -251,6 +251,7 @@ def check_interrupted_reader(
                 raise PromiseBroken(f"{len(given)} records were given, the position is {position}")
 
 
+@pytest.mark.integration
 def test_senders_that_a_signal_interrupts(distant: FakeCluster, alarms: Alarms) -> None:
     """Each record is in the log at most once, and at the offset of its delivery, if that is known."""
     for seed, dice in rounds(3):
@@ -286,6 +287,7 @@ def check_interrupted_sender(cluster: FakeCluster, dice: random.Random, alarms: 
         assert log == sorted(log, key=int), "out of order"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "end", [case("closed", name="closed loop"), case("second", name="second loop"), case("fork", name="fork")]
 )

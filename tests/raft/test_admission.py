@@ -112,6 +112,7 @@ logs = st.lists(st.integers(0, 2), max_size=8).map(
 )
 
 
+@pytest.mark.integration
 @settings(max_examples=300)
 @given(logs, logs, st.data())
 def test_admission_is_what_raft_says(own: list[int], leaders: list[int], data: st.DataObject) -> None:

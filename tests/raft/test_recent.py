@@ -49,6 +49,7 @@ def test_the_bound_is_what_the_process_pays(parts: int, size: int) -> None:
     assert 0.75 < ratio < 1.25, ratio
 
 
+@pytest.mark.integration
 def test_the_oldest_give_way() -> None:
     recent = RecentFrames()
     for index in range(1, 200_000):

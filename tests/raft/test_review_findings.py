@@ -58,6 +58,7 @@ class TestElections:
 
 
 class TestTransfer:
+    @pytest.mark.integration
     @pytest.mark.parametrize("seed", range(10))
     def test_heartbeats_behind_the_word_to_stand_do_not_prevent_it(self, seed: int) -> None:
         """Reads make the leader send all the time: the message after TimeoutNow showed a live leader."""

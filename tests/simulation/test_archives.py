@@ -226,6 +226,7 @@ def test_two_leaders_condense_at_once() -> None:
     play.end()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("policy", POLICIES)
 def test_redacted_bytes_leave_the_disks_of_an_idle_cluster(policy: str) -> None:
     play = Compacted(policy)
@@ -237,6 +238,7 @@ def test_redacted_bytes_leave_the_disks_of_an_idle_cluster(policy: str) -> None:
     play.end()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("absence", ["stopped", "cut off"])
 def test_a_node_that_was_away_for_longer_than_tombstones_stay(absence: str) -> None:
     """It has a value whose tombstone is gone everywhere else, and a record that was redacted meanwhile."""

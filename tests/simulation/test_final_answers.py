@@ -99,6 +99,7 @@ def test_a_leader_that_learns_of_another_while_it_waits_does_not_say_that_it_lea
     play.end()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("question", QUESTIONS)
 def test_a_topic_that_does_not_exist_is_said_to_be_unknown_by_a_confirmed_leader(question: str) -> None:
     play = Play()

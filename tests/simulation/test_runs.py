@@ -62,6 +62,7 @@ def test_bits_flip_in_archive_files_during_faults() -> None:
     assert any(each.faults["bit-rot"] for each in outcomes)
 
 
+@pytest.mark.integration
 def test_the_first_command_of_a_mixed_cluster_stops_no_older_node() -> None:
     """In this run a change of the key comes before any entry has decided the log's feature level."""
     check(25_001_127, 3, "compact")

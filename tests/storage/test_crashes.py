@@ -175,6 +175,7 @@ def test_a_script_that_is_not_killed_leaves_what_its_model_says(script: Script) 
     model.check()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", [None, 1, 2])
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
 @pytest.mark.slow(sample=4)
@@ -227,6 +228,7 @@ def _unborn() -> Model:
     return Model(SimulatedDisk())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(40))
 def test_random_work_with_crashes_never_loses_synced_entries(seed: int) -> None:
     """Rows 2 and 17."""
@@ -283,6 +285,7 @@ def work(model: Model, disk: SimulatedDisk, rng: random.Random) -> None:
             disk.write_back(rng)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(200))
 def test_any_combination_of_lost_pages_leaves_synced_entries(seed: int) -> None:
     """Rows 6 and 17: bad frames with good ones behind them included: that is what a power loss looks like."""

@@ -234,6 +234,7 @@ def test_a_failed_sync_stops_appends_even_before_it_is_taken_back() -> None:
         log.finish_sync(pending)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("error", [errno.EIO, errno.EROFS])
 @pytest.mark.parametrize("operation", ["pwritev", "allocate", "truncate", "rename", "unlink", "create"])
 def test_any_other_error_of_a_change_is_fatal(operation: str, error: int) -> None:

@@ -83,6 +83,7 @@ def test_a_state_of_another_log_is_refused() -> None:
         log.begin_with(model.log.header_of(5), state_of(5))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("without_views", [False, True])
 @pytest.mark.parametrize("power_loss", [False, True])
 def test_a_crash_while_the_log_takes_a_leaders_state_costs_no_entry(

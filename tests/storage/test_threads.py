@@ -7,6 +7,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from quorumlog.storage.errors import OutOfLog
 from quorumlog.storage.log import Log, LogOptions
 from tests.storage.model import IDENTITY, fill, payload_of, state_of, view_of
@@ -77,6 +79,7 @@ def test_reading_while_appending_rolling_and_syncing(tmp_path: Path) -> None:
     log.close()
 
 
+@pytest.mark.integration
 def test_reading_while_truncating_says_out_of_log_and_never_damage(tmp_path: Path) -> None:
     log = Log.open(tmp_path, IDENTITY, options=OPTIONS)
     fill(log, 60, 300)

@@ -37,6 +37,7 @@ def test_the_next_one_finds_it_well(quorumlog_cluster):
 """
 
 
+@pytest.mark.integration
 def test_an_embedded_log_of_its_own_for_each_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_EMBEDDED)
     pytester.runpytest_subprocess(*PLAIN).assert_outcomes(passed=2)
