@@ -10,13 +10,12 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from quorumlog.client.queue.job import AsyncJob
-from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto import dead_letters, entry_pb2, service_pb2
 from quorumlog.proto.delays import READY, TOPIC_HEADER
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
 
-_DEAD: Final = "quorumlog-dead-"
 _IDLE_MS: Final = 1_000
 _AT_ONCE: Final = 10
 
@@ -34,14 +33,14 @@ async def redrive(client: AsyncClient, group: str) -> int:
 
     async def move(job: AsyncJob[Any, Any]) -> None:
         nonlocal moved
-        about = {name: value for name, value in job.headers if name.startswith(_DEAD)}
+        about = {name: value for name, value in job.headers if name.startswith(dead_letters.PREFIX)}
         if job.record.append_time_ms > until_ms:  # it came meanwhile: it stays, when this queue is closed
             job._is_settled = True
-        elif about.get(f"{_DEAD}group", b"").decode() != group:
+        elif about.get(dead_letters.GROUP_HEADER, b"").decode() != group:
             await job.ack()
         else:
             headers = [(name, value) for name, value in job.headers if name not in about]
-            headers.append((TOPIC_HEADER, about[f"{_DEAD}topic"]))
+            headers.append((TOPIC_HEADER, about[dead_letters.TOPIC_HEADER]))
             async with client.transaction() as transaction:
                 transaction.send(opened.topic, job.value, job.key, headers, READY, job.record.timestamp_ms)
                 transaction.ack(job)

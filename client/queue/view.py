@@ -12,6 +12,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.queue.delayed import as_sent
 from quorumlog.client.queue.reading import JobReader
 from quorumlog.proto import service_pb2
+from quorumlog.proto.dead_letters import ATTEMPTS_HEADER, GROUP_HEADER
 from quorumlog.proto.delays import PREFIX, READY
 
 QueuePart: TypeAlias = Literal["ready", "delayed", "in_flight", "dead"]
@@ -72,8 +73,8 @@ class QueueView:
             )
             for record in await self._reader.read(place, topic.token) if place.count else ():
                 about = dict(record.headers)
-                if about.get("quorumlog-dead-group", b"").decode() == self._group:
-                    attempts = int(about.get("quorumlog-dead-attempts", b"0"))
+                if about.get(GROUP_HEADER, b"").decode() == self._group:
+                    attempts = int(about.get(ATTEMPTS_HEADER, b"0"))
                     found.append(QueuedRecord(record, attempts, "", 0))
         found.sort(key=lambda each: each.record.append_time_ms)
         return found[-count:]

@@ -16,9 +16,9 @@ from quorumlog.node.service.queue.settler import Where
 from quorumlog.node.service.write import proposal_of, results_of
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import BatchError, Header, Record, decode_batch, encode_batch
+from quorumlog.proto.dead_letters import UNREAD_HEADER, dead_letter_headers
 from quorumlog.storage.errors import Damaged, NotAuthentic
 
-PREFIX: Final = "quorumlog-dead-"
 _PROPOSAL_S: Final = 10.0
 _UNLIMITED: Final = 1 << 31  # the record was taken once: limits for producers do not count here
 
@@ -39,15 +39,14 @@ class DeadLetters:
         if source is None or target is None:
             return  # deleted just now: the next look decides otherwise
         place = Place(source, where.place[1])
-        about = {
-            "reason": reason,
-            "attempts": str(attempts),
-            "group": group.name,
-            "topic": source.name,
-            "partition": str(place.number),
-            "offset": str(offset),
-        }
-        headers = tuple((PREFIX + name, value.encode()) for name, value in about.items())
+        headers = dead_letter_headers(
+            group=group.name,
+            topic=source.name,
+            partition=place.number,
+            offset=offset,
+            attempts=attempts,
+            reason=reason,
+        )
         append, body = _append(target, place.number, await self._read(place, offset, headers))
         settle = where.settle_runs([(offset, offset + 1)])
         settle.require_open, settle.given_up, settle.reason = True, why, reason
@@ -68,7 +67,7 @@ class DeadLetters:
                     return replace(record, headers=(*record.headers, *headers))
         except (Damaged, NotAuthentic, BatchError) as error:
             problem = str(error)[:200]
-        return Record(None, None, (*headers, (f"{PREFIX}unread", problem.encode())), self._machine.time_ms)
+        return Record(None, None, (*headers, (UNREAD_HEADER, problem.encode())), self._machine.time_ms)
 
 
 def _append(topic: Topic, near: int, record: Record) -> tuple[entry_pb2.Append, bytes]:

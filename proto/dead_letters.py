@@ -1,0 +1,40 @@
+"""The headers of a dead letter: where its record was, and why it failed. Values are UTF-8 text.
+
+Queues and process() append them to the record's own headers.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+PREFIX: Final = "quorumlog-dead-"
+REASON_HEADER: Final = PREFIX + "reason"
+ATTEMPTS_HEADER: Final = PREFIX + "attempts"
+GROUP_HEADER: Final = PREFIX + "group"
+TOPIC_HEADER: Final = PREFIX + "topic"
+PARTITION_HEADER: Final = PREFIX + "partition"
+OFFSET_HEADER: Final = PREFIX + "offset"
+UNREAD_HEADER: Final = PREFIX + "unread"  # only if the letter lacks the record's content: why it does
+
+# process() writes these headers under a second name as well, which released programs read.
+OLD_NAMES: Final = {
+    TOPIC_HEADER: "dead.topic",
+    PARTITION_HEADER: "dead.partition",
+    OFFSET_HEADER: "dead.offset",
+    REASON_HEADER: "dead.reason",
+}
+
+
+def dead_letter_headers(
+    *, group: str, topic: str, partition: int, offset: int, attempts: int, reason: str
+) -> tuple[tuple[str, bytes], ...]:
+    """Return the headers for a record that a group has given up after so many attempts."""
+    values = {
+        REASON_HEADER: reason,
+        ATTEMPTS_HEADER: attempts,
+        GROUP_HEADER: group,
+        TOPIC_HEADER: topic,
+        PARTITION_HEADER: partition,
+        OFFSET_HEADER: offset,
+    }
+    return tuple((name, str(value).encode(errors="backslashreplace")) for name, value in values.items())
