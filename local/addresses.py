@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import socket
 from collections import deque
@@ -72,14 +73,24 @@ def free_ports(count: int) -> list[int]:
 
     Any connection could take a port of that range while its node is down, and the node could not come back.
     """
-    end = _ephemeral_from()
+    ports = _own_ports()
     chosen: list[int] = []
     while len(chosen) < count:
-        port = _DRAW.randrange(_PORT_MIN, end)
+        port = _DRAW.choice(ports)
         if port not in _GIVEN and port not in chosen and _is_free(port):
             chosen.append(port)
     _GIVEN.extend(chosen)
     return chosen
+
+
+def _own_ports() -> range:
+    """Return the ports to choose from. Each pytest-xdist worker has its own, or two could draw the same."""
+    count = _ephemeral_from() - _PORT_MIN
+    worker = os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw")
+    if not worker.isdecimal():
+        return range(_PORT_MIN, _PORT_MIN + count)
+    first = _PORT_MIN + int(worker) % (count // _PORTS_MIN) * _PORTS_MIN
+    return range(first, first + _PORTS_MIN)
 
 
 def _is_free(port: int) -> bool:

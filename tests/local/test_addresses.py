@@ -30,6 +30,15 @@ def test_a_seeded_suite_draws_other_ports_in_each_worker() -> None:
     assert random.getstate() == state, "the draws of the suite do not change"
 
 
+def test_parallel_workers_do_not_draw_the_same_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    drawn = []
+    for worker in ("gw20", "gw21"):
+        monkeypatch.setenv("PYTEST_XDIST_WORKER", worker)
+        drawn.append(sorted(free_ports(50)))
+    lower, upper = sorted(drawn)
+    assert lower[-1] < upper[0]
+
+
 def test_nodes_listen_on_the_usual_ports_unless_one_is_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
