@@ -17,7 +17,7 @@ import random
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -455,8 +455,17 @@ def _wait_for_the_end(loop: asyncio.AbstractEventLoop, worker: Worker) -> None:
     sys.stdin.read()
     loop.call_soon_threadsafe(worker.stopping.set)
     time.sleep(worker.finish_s + 10)  # bounded, whatever the clients wait for
+    for task in asyncio.all_tasks(loop):
+        print(" > ".join(_awaits(task.get_coro())), file=sys.stderr)
     print("the worker does not end: killed by itself", file=sys.stderr, flush=True)
     os._exit(3)
+
+
+def _awaits(coroutine: Any) -> Iterator[str]:
+    """Yield the calls in which a coroutine is waiting, outermost first."""
+    while (frame := getattr(coroutine, "cr_frame", None)) is not None:
+        yield f"{frame.f_code.co_qualname}:{frame.f_lineno}"
+        coroutine = coroutine.cr_await
 
 
 if __name__ == "__main__":
