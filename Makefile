@@ -76,16 +76,17 @@ run: $(READY)
 # tests/tiers.py defines the tiers. PYTEST_ARGS narrows a target's tests down, or adds options.
 PYTEST := $(BIN)/python -m pytest -m 'not operate'
 PARALLEL := --numprocesses auto --dist worksteal
+IN_PAIRS := --numprocesses 2 --dist loadgroup --no-loadscope-reorder
 
 test: setup
 	@$(PYTEST) --tier quick $(PARALLEL) $(PYTEST_ARGS)
 
-# Clusters and containers run last, one at a time. Exit code 5: PYTEST_ARGS leaves no test in that half.
+# Clusters run last, two at a time: they mostly wait. Exit code 5: PYTEST_ARGS leaves no test in that half.
 test-integration: TIER := --tier integration
 test-integration test-all: setup
 	@$(PYTEST) $(TIER) --clusters none $(PARALLEL) $(PYTEST_ARGS); units=$$?; \
 	[ $$units = 0 ] || [ $$units = 5 ] || exit $$units; \
-	$(PYTEST) $(TIER) --clusters only $(PYTEST_ARGS); clusters=$$?; \
+	$(PYTEST) $(TIER) --clusters only $(IN_PAIRS) $(PYTEST_ARGS); clusters=$$?; \
 	[ $$clusters = 5 ] && exit $$units || exit $$clusters
 
 # The unit tests that depend on the version of Python, under another one, in a separate environment.

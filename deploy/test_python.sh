@@ -37,7 +37,8 @@ fi
 venv=.venv-$version
 if [ ! "$venv/.installed" -nt pyproject.toml ]; then
     "$python" deploy/make_venv.py "$venv"
-    "$venv/bin/python" deploy/install.py "installing for Python $version" --editable '.[dev]'
+    # Compiling takes most of the time, and the tests import few of the packages.
+    "$venv/bin/python" deploy/install.py "installing for Python $version" --no-compile --editable '.[dev]'
     touch "$venv/.installed"
 fi
 tests=(tests/proto tests/machine tests/embedded tests/test_packages.py)

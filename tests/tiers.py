@@ -30,7 +30,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.path.parent.name in _CLUSTER_FOLDERS:
             item.add_marker(pytest.mark.cluster)
-    items.sort(key=lambda item: (_has(item, "docker"), _has(item, "cluster"), _tier_of(item) != "quick"))
+        if _has(item, "cluster"):  # one worker builds the image, or starts a file's shared cluster
+            item.add_marker(pytest.mark.xdist_group("docker" if _has(item, "docker") else item.path.stem))
+    items.sort(key=lambda item: (_has(item, "cluster"), not _has(item, "docker"), _tier_of(item) != "quick"))
     left_out: set[pytest.Item] = set()
     if tier := config.getoption("tier"):
         left_out.update(_beyond_samples(items))

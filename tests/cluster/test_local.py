@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.nodes import usual_ports
 from tests.support.waiting import UNIT_S
 
 LINES = 5000
@@ -23,7 +24,8 @@ def test_all_lines_of_the_input_are_read_back_in_order_though_the_leader_dies(
     source.write_text("".join(f"line {number} of the input\n" for number in range(LINES)))
     command = [str(Path(sys.executable).with_name("quorumlog")), "local", "--once"]
     command += ["--directory", str(tmp_path / "var"), "--input", str(source), *options]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120 * UNIT_S, check=False)
+    with usual_ports():
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120 * UNIT_S, check=False)
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     summary = json.loads(done.stdout.splitlines()[-1])
     assert summary["records"] == summary["acknowledged"] == summary["read_back"] == LINES

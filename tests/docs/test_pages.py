@@ -13,6 +13,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +29,7 @@ from tests.docs.pages import DOCS, Block, blocks, indented_blocks, name_of, page
 from tests.docs.shell import Shell
 from tests.support.compose import compose_command
 from tests.support.monitoring import program
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, usual_ports
 
 READ = ("toml", "yaml", "json")
 SHOWN = ("text",)  # drawings, bytes, protocols: there is nothing to run
@@ -134,7 +135,8 @@ def run_page(page: Path, servers: str, directory: Path, *, plain: bool = False) 
         for topic in _CREATED.get(page, ()):
             client.create_topic(topic, partitions=2)
     own = any(block.kind == "background" and "quorumlog local" in block.text for block in blocks(page))
-    with Shell(directory / "page", shell_environment("" if own else servers, directory)) as shell:
+    environment = shell_environment("" if own else servers, directory)
+    with usual_ports() if own else nullcontext(), Shell(directory / "page", environment) as shell:
         PageRun(page, shell, servers, plain=plain).all_blocks()
 
 

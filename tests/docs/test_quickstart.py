@@ -16,6 +16,7 @@ import pytest
 from tests.docs.page_run import PageRun
 from tests.docs.pages import DOCS, TOP
 from tests.docs.shell import Command, Shell
+from tests.support.nodes import usual_ports
 from tests.support.wheel import copy_checkout
 
 pytestmark = [
@@ -37,7 +38,7 @@ def directory(tmp_path: Path) -> Path:
 
 
 def test_the_quickstart_does_what_it_says(directory: Path) -> None:
-    with Shell(directory, environment(directory)) as shell:
+    with usual_ports(), Shell(directory, environment(directory)) as shell:
         run = PageRun(PAGE, shell)
         run.all_blocks()
         installed = (shell.directory / "venv" / "bin" / "quorumlog").read_text()

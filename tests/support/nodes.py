@@ -6,10 +6,13 @@ by the kernel if the test process itself dies. conftest.py adds the end of each 
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
 import signal
+import tempfile
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
 
@@ -23,7 +26,15 @@ from tests.support.waiting import UNIT_S, eventually
 
 _LOG_TAIL_BYTES = 6000
 
-__all__ = ["NodeCluster", "NodeFailed", "NodeProcess", "free_ports"]
+__all__ = ["NodeCluster", "NodeFailed", "NodeProcess", "free_ports", "usual_ports"]
+
+
+@contextmanager
+def usual_ports() -> Iterator[None]:
+    """Keep other tests from starting `quorumlog local`: two that start together both find port 9650 free."""
+    with open(Path(tempfile.gettempdir(), f"quorumlog-usual-ports-{os.getuid()}"), "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 class NodeFailed(AssertionError):
