@@ -12,6 +12,9 @@ Each row has a fence: the number of the grant that its partition was given out w
 partition writes its fence first, in a transaction of its own. The row's lock waits for one that is about to
 commit under the old fence, and every later `save` of that one finds another fence and fails. So the database
 stops a process that was taken for dead, whenever it wakes up.
+
+Only a seek of the group overrides a row. Its stamp lies between the fences before it and those after it, so
+the first claim after it finds a lower fence, and no later claim does.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from quorumlog.client.base.errors import GroupFenced, UnknownOption
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.group.options import Claim
+from quorumlog.client.consumer.group.partitions import SoughtClaim
 
 _TABLE: Final = "quorumlog_offsets"
 _COLUMNS: Final = (
@@ -33,7 +37,11 @@ _COLUMNS: Final = (
     "primary key (consumers, topic, part)"
 )
 _KEY: Final = "consumers = ? and topic = ? and part = ?"
-_CLAIM: Final = f"update {{table}} set fence = ? where {_KEY} and source = ? and fence <= ?"
+_CREATE: Final = f"create table if not exists {{table}} ({_COLUMNS})"
+_CLAIM: Final = (
+    "update {table} set next_offset = case when fence < ? then ? else next_offset end, fence = ? "
+    f"where {_KEY} and source = ? and fence <= ?"
+)
 _FIND: Final = f"select next_offset, source from {{table}} where {_KEY}"
 _BEGIN: Final = (
     "insert into {table} (fence, next_offset, source, consumers, topic, part) values (?, ?, ?, ?, ?, ?)"
@@ -58,6 +66,11 @@ class _Offsets:
     def _row(self, place: TopicPartition) -> tuple[str, str, int]:
         return self._group, *place
 
+    def _claiming(self, place: TopicPartition, claim: Claim) -> tuple[object, ...]:
+        """Return the values of _CLAIM."""
+        sought_at = claim.sought_at if isinstance(claim, SoughtClaim) else 0
+        return sought_at, claim.offset, claim.fence, *self._row(place), claim.source, claim.fence
+
     def _refused(self, place: TopicPartition) -> GroupFenced:
         """The transaction is undone for all its partitions, so a later save would skip records in them."""
         self._fences.clear()
@@ -80,13 +93,17 @@ class _Offsets:
 
 
 class SqlOffsets(_Offsets):
-    """Offsets in a table of sqlite3, psycopg or another DB-API database: see the module."""
+    """Offsets in a table of a database, through a DB-API driver, Django or SQLAlchemy: see the module."""
 
     def create_table(self) -> None:
         """Create the table if it is not there."""
         connection = self._connect()
         try:
-            connection.cursor().execute(f"create table if not exists {self._table} ({_COLUMNS})")
+            try:
+                self._execute(connection, _CREATE)
+            except Exception:  # noqa: BLE001 - PostgreSQL fails all but one of those that create it together
+                connection.rollback()
+                self._execute(connection, _CREATE)
             connection.commit()
         finally:
             connection.close()
@@ -96,8 +113,7 @@ class SqlOffsets(_Offsets):
         self._group = group
         connection = self._connect()
         try:
-            cursor = connection.cursor()
-            found = {place: self._claim(connection, cursor, place, claim) for place, claim in claims.items()}
+            found = {place: self._claim(connection, place, claim) for place, claim in claims.items()}
             connection.commit()
         finally:
             connection.close()
@@ -110,37 +126,50 @@ class SqlOffsets(_Offsets):
         Raises GroupFenced if another consumer has one of the partitions. Roll the transaction back then, and
         discard the records that you still hold: the consumer resumes at the offsets in the database.
         """
-        cursor = connection.cursor()
         for place, offset in self._last(records).items():
             row = self._row(place)
-            cursor.execute(self._sql(_SAVE, connection), (offset, *row, self._fences.get(place, -1)))
-            if cursor.rowcount != 1:
+            if self._execute(connection, _SAVE, offset, *row, self._fences.get(place, -1)).rowcount != 1:
                 raise self._refused(place)
 
-    def _claim(self, connection: Any, cursor: Any, place: TopicPartition, claim: Claim) -> int:
-        def execute(statement: str, *values: object) -> int:
-            cursor.execute(self._sql(statement, connection), values)
-            return int(cursor.rowcount)
-
+    def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int:
         row, start = self._row(place), (claim.fence, claim.offset, claim.source)
-        is_claimed = execute(_CLAIM, claim.fence, *row, claim.source, claim.fence) == 1
-        execute(_FIND, *row)
-        found = cursor.fetchone()
-        if is_claimed:
-            return int(found[0])
+        is_claimed = self._execute(connection, _CLAIM, *self._claiming(place, claim)).rowcount == 1
+        found = self._execute(connection, _FIND, *row).fetchone()
         if found is None:
-            execute(_BEGIN, *start, *row)
-        elif found[1] != claim.source:  # of a topic or a log that is gone
-            execute(_RENEW, *start, *row)
-        else:
+            self._execute(connection, _BEGIN, *start, *row)
+            return claim.offset
+        offset, source = found.values() if isinstance(found, Mapping) else found
+        if is_claimed:
+            return int(offset)
+        if source == claim.source:
             raise self._fenced(place)
+        self._execute(connection, _RENEW, *start, *row)  # it is of a topic or a log that is gone
         return claim.offset
 
-    def _sql(self, statement: str, connection: Any) -> str:
-        """Return a statement with the table's name and the driver's marks for values."""
-        module = sys.modules[type(connection).__module__.partition(".")[0]]
-        mark = "?" if getattr(module, "paramstyle", "qmark") == "qmark" else "%s"
-        return statement.format(table=self._table).replace("?", mark)
+    def _execute(self, connection: Any, statement: str, *values: object) -> Any:
+        """Run a statement with the table's name and the driver's placeholders; return its cursor."""
+        statement = statement.format(table=self._table)
+        if hasattr(connection, "get_bind"):  # SQLAlchemy's Session
+            connection = connection.connection()
+        if hasattr(connection, "exec_driver_sql"):  # its Connection would not commit what a cursor writes
+            return connection.exec_driver_sql(_in_style(statement, connection.dialect.paramstyle), values)
+        cursor = connection.cursor()
+        cursor.execute(_in_style(statement, _paramstyle(connection, cursor)), values)
+        return cursor
+
+
+def _paramstyle(connection: Any, cursor: Any) -> str:
+    """Return the driver's style of placeholders. The connection may be a subclass, or a pool's proxy."""
+    for kind in (*type(connection).__mro__, *type(cursor).__mro__):
+        package = kind.__module__.partition(".")[0]
+        style = "format" if package == "django" else getattr(sys.modules.get(package), "paramstyle", None)
+        if isinstance(style, str):
+            return style
+    return "qmark"
+
+
+def _in_style(statement: str, paramstyle: str) -> str:
+    return statement if paramstyle == "qmark" else statement.replace("?", "%s")
 
 
 class AsyncpgOffsets(_Offsets):
@@ -150,7 +179,9 @@ class AsyncpgOffsets(_Offsets):
         """Create the table if it is not there."""
         connection = await self._connect()
         try:
-            await connection.execute(f"create table if not exists {self._table} ({_COLUMNS})")
+            await connection.execute(self._sql(_CREATE))
+        except Exception:  # noqa: BLE001 - see SqlOffsets.create_table()
+            await connection.execute(self._sql(_CREATE))
         finally:
             await connection.close()
 
@@ -178,7 +209,7 @@ class AsyncpgOffsets(_Offsets):
 
     async def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int:
         row, start = self._row(place), (claim.fence, claim.offset, claim.source)
-        done = await connection.execute(self._sql(_CLAIM), claim.fence, *row, claim.source, claim.fence)
+        done = await connection.execute(self._sql(_CLAIM), *self._claiming(place, claim))
         found = await connection.fetchrow(self._sql(_FIND), *row)
         if done == "UPDATE 1":
             return int(found["next_offset"])

@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import sqlite3
 import subprocess
+import sys
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 
 import quorumlog
 from quorumlog.client import AsyncpgOffsets, GroupFenced, Record, SqlOffsets, TopicPartition, UnknownOption
 from quorumlog.client.consumer.group.options import Claim
+from quorumlog.client.consumer.group.partitions import SoughtClaim
 from quorumlog.local.addresses import free_ports
 
 PLACE = TopicPartition("one", 0)
@@ -176,5 +183,174 @@ async def test_the_same_with_asyncpg(postgres: str) -> None:
             await old.claim("billing", {PLACE: claim(5)})
         await new.save(database, record(1), record(2))
         assert await new.claim("billing", {PLACE: claim(6)}) == {PLACE: 3}
+        await new.save(database, record(5))
+        sought = SoughtClaim(8, 1, "log/1")
+        sought.sought_at = 7
+        assert await new.claim("billing", {PLACE: sought}) == {PLACE: 1}
+        await asyncio.gather(*(AsyncpgOffsets(connect, "made_together").create_table() for _ in range(6)))
     finally:
         await database.close()
+
+
+def check_two_starts(connect, transaction):
+    """`transaction` is a context manager that gives what save() takes."""
+    store = SqlOffsets(connect)
+    store.create_table()
+    assert store.claim("billing", {PLACE: claim(5)}) == {PLACE: 0}
+    with transaction() as database:
+        store.save(database, record(1))
+    with suppress(ZeroDivisionError), transaction() as database:
+        store.save(database, record(2))
+        raise ZeroDivisionError
+    assert store.claim("billing", {PLACE: claim(6)}) == {PLACE: 2}
+    with pytest.raises(GroupFenced):
+        store.claim("billing", {PLACE: claim(5)})
+
+
+@pytest.fixture
+def empty_postgres(postgres):
+    with pytest.importorskip("psycopg").connect(postgres) as database:
+        database.execute("drop table if exists quorumlog_offsets")
+    return postgres
+
+
+@pytest.mark.integration
+def test_rows_may_be_dictionaries_and_connections_a_subclass(empty_postgres):
+    psycopg = pytest.importorskip("psycopg")
+
+    class Own(psycopg.Connection):
+        pass
+
+    connect = partial(Own.connect, empty_postgres, row_factory=psycopg.rows.dict_row)
+    check_two_starts(connect, connect)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("database", ["sqlite", "postgresql"])
+@pytest.mark.parametrize("way", ["connection", "session", "raw_connection"])
+def test_connections_of_sqlalchemy(empty_postgres, tmp_path, database, way):
+    sqlalchemy, orm = pytest.importorskip("sqlalchemy"), pytest.importorskip("sqlalchemy.orm")
+    urls = {"sqlite": f"sqlite:///{tmp_path}/db", "postgresql": empty_postgres.replace(":", "+psycopg:", 1)}
+    engine = sqlalchemy.create_engine(urls[database], poolclass=sqlalchemy.NullPool)
+    ways = {"connection": engine.connect, "session": orm.sessionmaker(engine)}
+    connect = ways.get(way, engine.raw_connection)
+
+    @contextmanager
+    def transaction():
+        with closing(connect()) as connection:
+            yield connection
+            connection.commit()
+
+    check_two_starts(connect, transaction)
+
+
+DJANGO = """
+import sys, django.conf, django.db.transaction
+from quorumlog.client import Record, SqlOffsets, TopicPartition
+from quorumlog.client.consumer.group.options import Claim
+
+postgres = dict(ENGINE="django.db.backends.postgresql", NAME="postgres", USER="test", HOST="127.0.0.1")
+sqlite = dict(ENGINE="django.db.backends.sqlite3", NAME="db")
+django.conf.settings.configure(DATABASES={"default": dict(postgres, PORT=sys.argv[1]), "file": sqlite})
+for name, database in ("default", django.db.connection), ("file", django.db.connections["file"]):
+    store, place = SqlOffsets(lambda: database), TopicPartition("one", 0)
+    store.create_table()
+    store.claim("billing", {place: Claim(5, 0, "log")})
+    for offset in 1, 2:
+        with django.db.transaction.atomic(name):
+            store.save(database, Record("one", 0, offset, 0, 0, None, b"", ()))
+            django.db.transaction.set_rollback(offset == 2, name)
+    assert store.claim("billing", {place: Claim(6, 0, "log")}) == {place: 2}
+"""
+
+
+@pytest.mark.integration
+def test_connections_of_django(empty_postgres, tmp_path):
+    pytest.importorskip("django")  # its settings are global, so it gets a process of its own
+    port = str(urlsplit(empty_postgres).port)
+    subprocess.run([sys.executable, "-c", DJANGO, port], cwd=tmp_path, check=True)
+
+
+@pytest.mark.integration
+def test_workers_may_create_the_table_together(empty_postgres):
+    psycopg, gate = pytest.importorskip("psycopg"), threading.Barrier(4)
+
+    def connect():
+        connection = psycopg.connect(empty_postgres)
+        gate.wait()
+        return connection
+
+    with ThreadPoolExecutor(4) as pool:
+        for number in range(3):
+            list(pool.map(SqlOffsets.create_table, [SqlOffsets(connect, f"together_{number}")] * 4))
+
+
+@pytest.fixture
+def log(tmp_path):
+    """A log whose topic `one` has ten records."""
+    with quorumlog.open(tmp_path / "log") as opened:
+        opened.create_topic("one")
+        with opened.producer() as producer:
+            producer.send_many("one", [b"x"] * 10)
+        yield opened
+
+
+@pytest.fixture
+def store(tmp_path):
+    made = SqlOffsets(lambda: sqlite3.connect(tmp_path / "bar.db"))
+    made.create_table()
+    return made
+
+
+def save_next(consumer, store):
+    """Save one record, and return its offset."""
+    each = consumer.getone()
+    with closing(store._connect()) as database, database:
+        store.save(database, each)
+    return each.offset
+
+
+@pytest.mark.parametrize("commit", ["after", "manual"])
+def test_a_seek_of_the_group_overrides_the_database_once(log, store, commit):
+    def run():
+        with log.consumer("one", group="g", offsets=store, commit=commit) as consumer:
+            return [save_next(consumer, store) for _ in range(2)]
+
+    assert run() + run() == [0, 1, 2, 3]
+    log.seek_group("g", "earliest")  # with manual commits, the cluster's offset is there already
+    assert run() + run() == [0, 1, 2, 3]
+    log.seek_group("g", {PLACE: 8})
+    assert run() == [8, 9]
+
+
+def test_a_running_consumer_follows_a_seek_of_its_group(log, store):
+    options = {"group": "g", "offsets": store, "commit": "manual"}
+    with log.consumer("one", **options) as consumer:
+        assert [save_next(consumer, store) for _ in range(10)] == list(range(10))
+        for offset in 0, 0, 3:
+            log.seek_group("g", {PLACE: offset})
+            assert [save_next(consumer, store) for _ in range(offset, 10)] == list(range(offset, 10))
+    with log.producer() as producer:
+        producer.send("one", b"x")
+    with log.consumer("one", **options) as consumer:
+        assert save_next(consumer, store) == 10
+
+
+def test_a_store_of_the_user_may_unpack_a_claim_after_a_seek(log):
+    class Own:
+        def claim(self, group, claims):
+            return {place: offset + 1 for place, (_, offset, _) in claims.items()}
+
+    log.commit_offsets("g", {PLACE: 0})
+    log.seek_group("g", {PLACE: 4})
+    with log.consumer("one", group="g", offsets=Own()) as consumer:
+        assert consumer.getone().offset == 5
+
+
+def test_nothing_more_counts_as_consumed_after_a_fenced_save(log, store):
+    with log.consumer("one", group="g", offsets=store) as consumer:
+        first = next(iter(consumer))
+        SqlOffsets(store._connect).claim("g", {PLACE: claim(1, "another log")})
+        with closing(store._connect()) as database, pytest.raises(GroupFenced):
+            store.save(database, first)
+    assert log.describe_group("g").lag == 10

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
+import re
 import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
@@ -27,9 +28,16 @@ pb = service_pb2
 
 _LOOK_S: Final = 0.02  # at a record that the user still works on
 _CLAIM_AGAIN: Final = Backoff(first_s=0.2, most_s=5.0)  # in the program's own database
+_SOUGHT: Final = re.compile(r"sought:([0-9]+)")  # the commit metadata that the leader leaves at a seek
 
 _Grant = service_pb2.GroupOffset
 _Value = TypeVar("_Value")
+
+
+class SoughtClaim(Claim):
+    """A claim whose offset comes from a seek. It is still a tuple of three, for stores that unpack it."""
+
+    sought_at: int  # a stored offset whose fence is lower is older than the seek
 
 
 class MemberPartitions:
@@ -117,7 +125,8 @@ class MemberPartitions:
 
     @property
     def _read(self) -> Collection[TopicPartition]:
-        return self._reading.partitions & self._grants.keys()
+        """The partitions whose positions count: none between a fenced save and the rewind."""
+        return () if self._is_undone else self._reading.partitions & self._grants.keys()
 
     # Coming and going.
 
@@ -145,10 +154,7 @@ class MemberPartitions:
         self._reading.hold(grants)
         while any(map(self._reading.is_in_hand, grants)):  # noqa: ASYNC110
             await asyncio.sleep(_LOOK_S)  # what the user has in hand is saved under the grant before
-        claims = {
-            partition: Claim(grant.granted_at, grant.offset, f"{grant.topic_id}/{grant.created_ms}")
-            for partition, grant in grants.items()
-        }
+        claims = {partition: _claim_of(grant) for partition, grant in grants.items()}
         failures = 0
         while True:
             try:
@@ -217,6 +223,8 @@ class MemberPartitions:
     def _last_commit(self, partition: TopicPartition) -> _Grant:
         """Return where another consumer begins if this one lets go now."""
         offset = self._committed[partition]  # not looked at for "manual"
+        if self._is_undone:
+            return _commit_of(self._grants[partition], offset)
         if self.options.commit == "after":
             offset = self._reading.done(partition)
         elif self.options.commit == "before":  # more may have been counted than the user has got
@@ -453,6 +461,15 @@ def _kept(
 
 def _key(grant: _Grant) -> tuple[int, int, int]:
     return grant.topic_id, grant.partition, grant.granted_at
+
+
+def _claim_of(grant: _Grant) -> Claim:
+    claim = Claim(grant.granted_at, grant.offset, f"{grant.topic_id}/{grant.created_ms}")
+    mark = _SOUGHT.fullmatch(grant.metadata)
+    if mark is not None and int(mark[1]) <= grant.granted_at:
+        claim = SoughtClaim(*claim)
+        claim.sought_at = int(mark[1])
+    return claim
 
 
 def _commit_of(grant: _Grant, offset: int) -> _Grant:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any, Final
 
+from quorumlog.machine.context import STAMP_BITS
 from quorumlog.machine.group.group import Group
 from quorumlog.machine.group.ownership import NO_ONE
 from quorumlog.machine.group.settled import Settled
@@ -16,13 +18,15 @@ from quorumlog.node.raft_group.session import raft_index_after, token_at
 from quorumlog.node.service.call import Call, Caller, deadline_of, parse
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
 from quorumlog.node.service.rights import sees_topic
-from quorumlog.node.service.write import Write, WriteRouter, run_alone
+from quorumlog.node.service.write import Write, WriteRouter, run_alone, run_together
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS, Method
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.errors import Damaged, NotHere
 
 _OFFSETS_MAX: Final = 10_000  # in a request
+_SOUGHT: Final = "sought:"  # begins the metadata that a seek leaves; the Python client reads it
+_SEEK_ATTEMPTS: Final = 5  # one is repeated only if a commit or a rebalance overtakes it
 
 pb = service_pb2
 
@@ -51,16 +55,26 @@ class GroupService:
         return await self._change(Method.COMMIT_OFFSETS, raw, call, operation)
 
     async def seek(self, raw: bytes, call: Call) -> bytes:
-        """Set offsets, also while members have the partitions."""
+        """Set offsets, also while members have the partitions.
+
+        A member that keeps its offsets in a database has to tell a seek from a commit that lags. So the seek
+        leaves a mark in the commit metadata: a stamp above all earlier grants and not above any later one.
+        """
         request = parse(pb.SeekGroupRequest, raw)
         self._check_offsets(request.group, request.offsets, call)
 
-        async def operation(left_s: float) -> entry_pb2.Operation:
-            topics = offsets_of(self._with_ids(request.offsets))
-            seek = entry_pb2.SeekGroup(group_id=self._named(request.group).group_id, topics=topics)
-            return entry_pb2.Operation(seek_group=seek)
+        async def apply(left_s: float) -> bytes:
+            now_s = asyncio.get_running_loop().time
+            deadline_s = now_s() + left_s
+            for _ in range(_SEEK_ATTEMPTS):
+                if await self._seek_once(request, deadline_s - now_s(), call.owner):
+                    token = token_at(self._machine, self._machine.applied_index)
+                    return pb.GroupChange(token=token).SerializeToString()
+            problem = "its partitions kept changing during the seek: seek again"
+            raise Refusal(Reason.FENCED_MEMBER, f"group {request.group}: {problem}")
 
-        return await self._change(Method.SEEK_GROUP, raw, call, operation)
+        timeout_s = call.time_left_s(self._write_timeout_s)
+        return await self._router.submit(Write(Method.SEEK_GROUP, raw, call, timeout_s, apply))
 
     async def configure(self, raw: bytes, call: Call) -> bytes:
         """Set a group's settings."""
@@ -142,6 +156,22 @@ class GroupService:
 
     # Internal.
 
+    async def _seek_once(self, request: service_pb2.SeekGroupRequest, left_s: float, owner: str) -> bool:
+        """Mark the partitions and seek; return whether the marks were still there at the seek.
+
+        Only a commit writes metadata, and a seek cannot share a command, so they are proposed back to back.
+        """
+        offsets, group = list(self._with_ids(request.offsets)), self._named(request.group)
+        mark = f"{_SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
+        seek = entry_pb2.SeekGroup(group_id=group.group_id, topics=offsets_of(offsets))
+        commits = _marking(group, offsets, mark)
+        marking = [run_together(self._raft_group, commits, left_s, owner)] if commits else []
+        seeking = run_alone(self._raft_group, entry_pb2.Operation(seek_group=seek), left_s, owner=owner)
+        *_, outcome = await asyncio.gather(*marking, seeking, return_exceptions=True)
+        if isinstance(outcome, BaseException):
+            raise outcome
+        return not _marking(self._named(request.group), offsets, mark)
+
     def _check_offsets(self, group: str, offsets: Iterable[service_pb2.GroupOffset], call: Call) -> None:
         call.caller.require_group(group)
         topics = [each.topic for each in offsets]
@@ -220,6 +250,34 @@ class GroupService:
 
         timeout_s = call.time_left_s(self._write_timeout_s)
         return await self._router.submit(Write(method, raw, call, timeout_s, apply))
+
+
+def _marking(
+    group: Group, offsets: Iterable[service_pb2.GroupOffset], mark: str
+) -> list[entry_pb2.Operation]:
+    """Return commits, in the owners' names, for the partitions that lack the mark of a seek.
+
+    Metadata that a program has committed is left alone.
+    """
+    if group.kind == entry_pb2.GROUP_QUEUE:
+        return []
+    by_member: dict[int, list[service_pb2.GroupOffset]] = {}
+    for each in offsets:
+        ownership = group.topics.get(each.topic_id)
+        found = _SOUGHT if ownership is None else ownership.metadata.get(each.partition, _SOUGHT)
+        if found != mark and found.startswith(_SOUGHT):
+            marked = pb.GroupOffset(
+                topic_id=each.topic_id, partition=each.partition, offset=each.offset, metadata=mark
+            )
+            member_id = 0
+            if ownership is not None and (member_id := ownership.owners[each.partition]):
+                marked.granted_at = ownership.granted_at[each.partition]
+            by_member.setdefault(member_id, []).append(marked)
+    commits = (
+        entry_pb2.CommitOffsets(group_id=group.group_id, member_id=member_id, topics=offsets_of(marked))
+        for member_id, marked in by_member.items()
+    )
+    return [entry_pb2.Operation(commit_offsets=commit) for commit in commits]
 
 
 def _described(group: Group, topic: Topic, partition: int) -> service_pb2.GroupPartition:
