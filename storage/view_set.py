@@ -139,6 +139,10 @@ class ViewSet:
         """Return the first offset whose bytes are kept here. Raises Damaged, NotHere."""
         if self.is_archived(topic_id, partition, 0):
             return 0  # what the archive lacks is gone everywhere
+        return self.first_logged_offset(topic_id, partition)
+
+    def first_logged_offset(self, topic_id: int, partition: int) -> int:
+        """Return where a partition begins in the oldest segment that is here. Raises Damaged."""
         return self._view(self._bases()[0]).first_offset(topic_id, partition) or 0
 
     def next_offset(self, topic_id: int, partition: int) -> int | None:
@@ -194,8 +198,8 @@ class ViewSet:
         So it is for a moment at a node that begins with a state from before its segments: it learns later of
         the archive files that have the records between.
         """
-        first = self._view(self._bases()[0]).first_offset(topic_id, partition)
-        if first is not None and offset < first:
+        first = self.first_logged_offset(topic_id, partition)
+        if offset < first:
             raise NotHere(f"offsets {offset} to {first - 1} of topic {topic_id}/{partition} are not here yet")
 
     def is_archived(self, topic_id: int, partition: int, offset: int) -> bool:

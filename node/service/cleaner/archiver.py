@@ -10,7 +10,7 @@ The segments of the log go when no other topic needs them.
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -55,6 +55,17 @@ class Archiver:
         """Return what is archived of a topic."""
         return self._machine.archives.topics.get(topic.topic_id, NOTHING)
 
+    def is_old(self, topic: Topic, next_base: int, now_ms: int) -> bool:
+        """Is every record before a segment older than the topic's `min_compaction_lag`?"""
+        lag_ms, archived = topic.settings.min_compaction_lag_ms, self.archived(topic)
+        if not lag_ms:
+            return True
+        bases = [base for base in self._log.bases if archived.next_base <= base < next_base]
+        logged = (self._log.open_view(base).last_append_time_ms for base in reversed(bases))
+        moved = (self._log.archive.open(file).view.last_append_time_ms for file in archived.files)
+        newest_ms = next(filter(None, logged), 0) or max(moved, default=0)  # 0: a segment without records
+        return newest_ms + lag_ms <= now_ms
+
     async def compact(self, topic: Topic, next_base: int, tombstones_before: int) -> None:
         """Archive the newest record of each key, of all records before a segment.
 
@@ -69,7 +80,7 @@ class Archiver:
 
     async def move(self, topic: Topic, next_base: int) -> None:
         """Archive all records before a segment that are not archived yet."""
-        kept = self._readable(topic)
+        kept = dict(self._needed(topic))
         starts = [partition.start_offset for partition in topic.partitions]
         rewritten = [file for file in list(kept)[-1:] if kept[file] < SMALL_BYTES]
         if topic.topic_id in self._machine.redactions.topics:
@@ -108,9 +119,9 @@ class Archiver:
     async def drop_unreadable(self, topic: Topic) -> None:
         """Let go of the archive files that the limits of a topic have passed."""
         archived = self.archived(topic)
-        if not archived.files or self._can_be_read(topic, archived.files[0]):
+        if not archived.files or next(self._needed(topic), None) == (archived.files[0], archived.sizes[0]):
             return
-        left = self._readable(topic)
+        left = dict(self._needed(topic))
         change = entry_pb2.ArchiveTopic(
             topic_id=topic.topic_id,
             replaces=archived.raft_index,
@@ -120,24 +131,34 @@ class Archiver:
         )
         await self._name(change)
 
+    async def restore_gaps(self, topic: Topic) -> None:
+        """Archive a gap again whose file release 35a39b7 has dropped: readers cannot get past it otherwise."""
+        next_base = self.archived(topic).next_base
+        if any(
+            end > max(topic.partitions[number].start_offset, self._log.archive.end(topic.topic_id, number))
+            for number, end in enumerate(self._ends(topic, next_base))
+        ):
+            await self.move(topic, next_base)
+
     def _redacted(self, topic: Topic) -> tuple[tuple[int, int], ...]:
         """Return partition and offset of the redacted records."""
         hidden = self._machine.redactions.topics.get(topic.topic_id)
         offsets = hidden.offsets if hidden is not None else {}
         return tuple((partition, offset) for partition, found in offsets.items() for offset in found)
 
-    def _readable(self, topic: Topic) -> dict[int, int]:
-        """Return the archive files that have records within the topic's limits, with their sizes."""
-        archived = self.archived(topic)
-        files = zip(archived.files, archived.sizes, strict=True)
-        return {file: size for file, size in files if self._can_be_read(topic, file)}
+    def _needed(self, topic: Topic) -> Iterator[tuple[int, int]]:
+        """Yield the archive files that cover offsets within the topic's limits, with their sizes.
 
-    def _can_be_read(self, topic: Topic, file: int) -> bool:
-        """Is any record of an archive file within the topic's limits?"""
-        return any(
-            end > topic.partitions[number].start_offset
-            for (_, number), end in self._log.archive.open(file).view.ends()
-        )
+        A file without records counts too: only it says that its offsets are a gap.
+        """
+        archived = self.archived(topic)
+        covered = [partition.start_offset for partition in topic.partitions]
+        for file, size in zip(archived.files, archived.sizes, strict=True):
+            partitions = self._log.archive.open(file).view.partitions()
+            further = {number: end for (_, number), end in partitions if end > covered[number]}
+            if further:
+                yield file, size
+                covered = [further.get(number, end) for number, end in enumerate(covered)]
 
     def _order(
         self, topic: Topic, next_base: int, files: Sequence[int], starts: Sequence[int], ends: Sequence[int]
@@ -164,7 +185,7 @@ class Archiver:
         if before:
             view = self._log.open_view(before[-1])
             return [view.next_offset(topic.topic_id, number) or 0 for number in numbers]
-        return [self._log.archive.end(topic.topic_id, number) for number in numbers]
+        return [self._log.views.first_logged_offset(topic.topic_id, number) for number in numbers]
 
     async def _carry_out(self, topic: Topic, kept: Mapping[int, int], order: CondenseOrder) -> None:
         """Condense, and name the result behind the files that are kept; they come with their sizes."""

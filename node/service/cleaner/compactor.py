@@ -62,7 +62,8 @@ class Compactor:
         fresh = await self._count(topic, archived, now_ms)
         old_tombstones = _old_tombstones(topic, archived, now_ms)
         if (archived.tombstones and old_tombstones) or _is_due(topic, archived, fresh, now_ms):
-            await self._archiver.compact(topic, fresh.next_base, old_tombstones)
+            if self._archiver.is_old(topic, fresh.next_base, now_ms):  # the lag may have been raised since
+                await self._archiver.compact(topic, fresh.next_base, old_tombstones)
             self._fresh[topic.topic_id] = _Fresh(0, 1)
 
     async def _count(self, topic: Topic, archived: ArchivedTopic, now_ms: int) -> _Fresh:

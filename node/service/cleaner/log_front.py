@@ -62,7 +62,10 @@ class LogFront:
         """
         for topic_id in list(self._machine.archives.topics):
             topic = self._machine.topics.with_id(topic_id)
-            if topic is not None and not topic.settings.is_compacted:
+            if topic is None:
+                continue
+            await self._archiver.restore_gaps(topic)
+            if not topic.settings.is_compacted:
                 await self._archiver.drop_unreadable(topic)
         doomed = self._log.doomed = self._last_doomed(now_ms - int(limits.reclaim_within_s * 1000))
         if doomed:
@@ -107,20 +110,10 @@ class LogFront:
             if topic is None:
                 continue
             reached = max(next_base, self._archiver.archived(topic).next_base)
-            if topic.settings.is_compacted and self._is_old(reached, topic, now_ms):
+            if topic.settings.is_compacted and self._archiver.is_old(topic, reached, now_ms):
                 await self._archiver.compact(topic, reached, tombstones_before=0)
             else:
                 await self._archiver.move(topic, reached)
-
-    def _is_old(self, next_base: int, topic: Topic, now_ms: int) -> bool:
-        """May all records before a segment be compacted? Else they are only moved, and compacted later."""
-        lag_ms = topic.settings.min_compaction_lag_ms
-        before = [base for base in self._log.bases if base < next_base]
-        return (
-            not lag_ms
-            or not before
-            or (self._log.open_view(before[-1]).last_append_time_ms + lag_ms <= now_ms)
-        )
 
     async def _compacted(self) -> tuple[int, Set[int]]:
         """Return where the sealed segments end, and which compacted topics the older half of them keeps.
