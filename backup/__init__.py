@@ -6,6 +6,7 @@
 
     target.py            where the files are: a directory, or a bucket of an S3-compatible store
     index.py             Backup, and its JSON
+    catalogue.py         finds the backups in a target
     maker.py             makes one, from a source:
     cluster_reader.py      a running cluster
     directory_reader.py    the data directory of a node that does not run

@@ -15,11 +15,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
+from quorumlog.backup.catalogue import all_backups, find_backup
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.directory_reader import read_directory
 from quorumlog.backup.index import Backup, BackupError
-from quorumlog.backup.maker import BackupMaker, Source, all_backups, find_backup
+from quorumlog.backup.maker import BackupMaker, Source
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import Target, open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
@@ -67,7 +68,9 @@ def _outcome_of(job: Mapping[str, Any]) -> dict[str, object]:
 
 def _make(job: Mapping[str, Any], target: Target) -> object:
     async def make(source: Source) -> Backup:
-        return await BackupMaker(source, target, job["bytes_per_s"], Progress()).make()
+        return await BackupMaker(
+            source, target, job["bytes_per_s"], Progress(), is_full=job.get("full", False)
+        ).make()
 
     async def make_of_cluster() -> Backup:
         async with _client(job) as client:
@@ -81,7 +84,7 @@ def _make(job: Mapping[str, Any], target: Target) -> object:
 
 
 def _list(_job: Mapping[str, Any], target: Target) -> object:
-    return [_described(backup) for backup in all_backups(target)]
+    return [_described(backup) for backup in all_backups(target, lambda problem: _tell(warning=problem))]
 
 
 def _inspect(job: Mapping[str, Any], _target: Target) -> object:

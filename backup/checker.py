@@ -1,36 +1,46 @@
-"""Checking a backup: every file is there, and has the sum that names it."""
+"""Checking a backup: every file is there and has the sum that names it, and the index fits the state."""
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Callable
-from pathlib import Path
-from typing import Final
+from collections.abc import Callable, Iterable
 
 from quorumlog.backup.index import Backup, BackupError, BackupFile
 from quorumlog.backup.target import Target
+from quorumlog.proto import entry_pb2
 from quorumlog.storage.format import new_archive_sum
 
-_PIECE_BYTES: Final = 1 << 20
 
-
-def check_file(file: BackupFile, path: Path) -> None:
-    """Compare a copy of a backup's file with its name. Raises BackupError."""
-    sum_ = new_archive_sum()
-    with path.open("rb") as content:
-        while piece := content.read(_PIECE_BYTES):
-            sum_.update(piece)
-    if int.from_bytes(sum_.digest(), "little") != file.sum:
+def check_file(file: BackupFile, pieces: Iterable[bytes]) -> None:
+    """Compare the content of a backup's file with its name. Raises BackupError."""
+    sum_, size = new_archive_sum(), 0
+    for piece in pieces:
+        sum_.update(piece)
+        size += len(piece)
+    if (int.from_bytes(sum_.digest(), "little"), size) != (file.sum, file.size):
         raise BackupError(f"{file.name} is damaged: its content has another sum")
+
+
+def is_intact(file: BackupFile, pieces: Iterable[bytes]) -> bool:
+    """Say whether a file exists and has the content that its name says."""
+    try:
+        check_file(file, pieces)
+    except (BackupError, OSError):
+        return False
+    return True
+
+
+def check_topics(backup: Backup, state: entry_pb2.StateSnapshot) -> None:
+    """Compare the index with the state, since one of format 1 has no checksum. Raises BackupError."""
+    names = {topic.topic_id: topic.name for topic in state.topics}
+    if any(names.get(topic.topic_id) != topic.name for topic in backup.topics):
+        raise BackupError(f"the index of backup {backup.id} is corrupt: it names other topics than its state")
 
 
 def check(backup: Backup, target: Target, report: Callable[[int, str], None]) -> None:
     """Read a backup from end to end. `report` gets the bytes so far. Raises BackupError, OSError."""
     done = 0
-    with tempfile.TemporaryDirectory(prefix="quorumlog-backup-") as name:
-        path = Path(name) / "file"
-        for file in backup.files:
-            target.get(file.name, path)
-            check_file(file, path)
-            done += file.size
-            report(done, "")
+    for file in backup.files:
+        check_file(file, target.pieces(file.name))
+        done += file.size
+        report(done, "")
+    check_topics(backup, entry_pb2.StateSnapshot.FromString(target.read(backup.state.name)))

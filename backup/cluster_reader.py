@@ -25,6 +25,7 @@ class ClusterReader:
         self._client = client
         self._connection = client._connection  # only it has batches as they are stored
         self._token = NO_TOKEN
+        self.overtaken: set[int] = set()
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a state with all that was acknowledged before."""
@@ -35,6 +36,7 @@ class ClusterReader:
                 break
             await asyncio.sleep(NEW_S)  # a cluster that has only begun has no id yet
         self._token = Token.of(state.birth_id, {0: state.raft_index})
+        self.overtaken = set()
         return status.cluster, state
 
     async def _read_state(self, leader_id: str) -> bytes:
@@ -66,6 +68,7 @@ class ClusterReader:
             try:
                 response = await self._connection.call(request)
             except errors.OffsetOutOfRange as error:  # retention goes on
+                self.overtaken.add(topic.topic_id)
                 offset = max(error.earliest, offset + 1)
                 continue
             except errors.UnknownTopic:  # it was deleted: what is left of it is restored

@@ -38,6 +38,7 @@ class DirectoryReader:
     """See the module. Made by read_directory()."""
 
     is_agreed: Final = False
+    overtaken: Final = frozenset[int]()
 
     def __init__(self, cluster: str, log: Log, executor: ThreadPoolExecutor, keyring: Keyring) -> None:
         """Replay the log. Raises StorageError, UnknownEntry."""

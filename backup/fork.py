@@ -5,8 +5,8 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
+from quorumlog.backup.catalogue import find_backup
 from quorumlog.backup.index import ID
-from quorumlog.backup.maker import find_backup
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
 

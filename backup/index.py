@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
+from itertools import zip_longest
 from typing import Any, Final
 
-FORMAT: Final = 1
+from quorumlog.proto.checksum import crc32c
+
+FORMAT: Final = 2  # format 1 has no checksum
 ID: Final = re.compile(r"\d{8}T\d{9}Z")
 
 
@@ -40,6 +44,17 @@ class BackupTopic:
     files: tuple[BackupFile, ...] = ()
     thinned_at: int = 0  # raft index of the last entry that took out single records, or brought some back
 
+    def files_from(self, starts: Sequence[int]) -> Iterator[BackupFile]:
+        """Yield the files that have offsets at or after the start of their partition."""
+        for file, ends in zip(
+            self.files, [*(each.starts for each in self.files[1:]), self.ends], strict=False
+        ):
+            if any(
+                end > max(first, start)
+                for first, start, end in zip_longest(file.starts, starts, ends, fillvalue=0)
+            ):
+                yield file
+
 
 @dataclass(frozen=True, slots=True)
 class Backup:
@@ -55,6 +70,7 @@ class Backup:
     # False: of a node that was stopped, whose log may have an end that the cluster never had. No later backup
     # uses its records again.
     is_agreed: bool = True
+    format: int = FORMAT
 
     @property
     def files(self) -> tuple[BackupFile, ...]:
@@ -72,19 +88,26 @@ class Backup:
 
     def to_json(self) -> bytes:
         """Return the bytes of its file."""
-        return json.dumps({"format": FORMAT, **asdict(self)}, indent=1).encode()
+        fields = asdict(self)
+        return json.dumps({**fields, "crc32c": _checksum(fields)}, indent=1).encode()
 
     @classmethod
     def from_json(cls, content: bytes) -> Backup:
         """Read the bytes of its file. Raises BackupError."""
         try:
             fields = json.loads(content)
-            if fields.pop("format") != FORMAT:
+            if "crc32c" in fields and fields.pop("crc32c") != _checksum(fields):
+                raise BackupError("the index is corrupt: its checksum does not match")
+            if fields["format"] not in (1, FORMAT):
                 raise BackupError("a newer quorumlog has made this backup")
             topics = tuple(_topic(each) for each in fields.pop("topics"))
             return cls(**{**fields, "state": _file(fields["state"]), "topics": topics})
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise BackupError(f"this is no backup: {error!r}") from error
+
+
+def _checksum(fields: dict[str, Any]) -> int:
+    return crc32c(json.dumps(fields, sort_keys=True).encode())
 
 
 def _file(fields: dict[str, Any]) -> BackupFile:

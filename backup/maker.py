@@ -1,16 +1,19 @@
-"""BackupMaker: makes a backup of a cluster. What an earlier one has is not read again."""
+"""BackupMaker: makes a backup of a cluster. It reuses the intact files of the one before."""
 
 from __future__ import annotations
 
 import asyncio
 import datetime as dt
 import tempfile
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence, Set
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, Protocol
 
-from quorumlog.backup.index import Backup, BackupError, BackupFile, BackupTopic
+from quorumlog.backup.catalogue import backup_ids, index_name, read_index
+from quorumlog.backup.checker import is_intact
+from quorumlog.backup.index import FORMAT, Backup, BackupError, BackupFile, BackupTopic
 from quorumlog.backup.target import Target
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.archive.order import CondenseOrder
@@ -20,10 +23,9 @@ from quorumlog.storage.format import ROW_WITH_OFFSETS, new_archive_sum
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.view import BatchRow
 
-BACKUPS: Final = "backups"
 UNFINISHED: Final = "unfinished"
 SMALL_BYTES: Final = 16 << 20  # a smaller file is made again, with what came after it
-ATTEMPTS: Final = 10  # if topics are compacted while they are read
+ATTEMPTS: Final = 10  # if topics are compacted or trimmed while they are read
 
 
 class Source(Protocol):
@@ -32,6 +34,10 @@ class Source(Protocol):
     @property
     def is_agreed(self) -> bool:
         """See Backup."""
+
+    @property
+    def overtaken(self) -> Set[int]:
+        """The topics of which retention has deleted records before they could be read."""
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a state with all that was acknowledged before."""
@@ -42,49 +48,54 @@ class Source(Protocol):
         """Yield the batches of a partition up to an offset, less what has gone since."""
 
 
-def all_backups(target: Target) -> list[Backup]:
-    """Return the backups in a target, oldest first. Raises BackupError, OSError."""
-    return [Backup.from_json(target.read(name)) for name in target.names(BACKUPS)]
-
-
-def find_backup(target: Target, wanted: str) -> Backup:
-    """Return a backup by its id, or the newest one if that is empty. Raises BackupError, OSError."""
-    backups = all_backups(target)
-    found = [backup for backup in backups if wanted in ("", backup.id)]
-    if not found:
-        newest = f"; the newest is {backups[-1].id}" if backups else ""
-        raise BackupError(" ".join(filter(None, ("there is no backup", wanted))) + newest)
-    return found[-1]
-
-
 class BackupMaker:
     """See the module. One backup for each."""
 
     def __init__(
-        self, source: Source, target: Target, bytes_per_s: float, report: Callable[[int, str], None]
+        self,
+        source: Source,
+        target: Target,
+        bytes_per_s: float,
+        report: Callable[[int, str], None],
+        *,
+        is_full: bool = False,
     ) -> None:
-        """`bytes_per_s`: of reading; 0: no limit. `report` gets the bytes read so far, and the topic."""
+        """`bytes_per_s`: of reading; 0: no limit. `report` gets the bytes read so far, and the topic.
+
+        `is_full`: reuse nothing of earlier backups.
+        """
         self._source = source
         self._target = target
         self._bytes_per_s = bytes_per_s
         self._report = report
+        self._is_full = is_full
         self._done = 0
         self._began_s = asyncio.get_running_loop().time()
+        self._intact: set[str] = set()  # files in the target that this backup has checked or written
+        self._copied: dict[int, BackupTopic] = {}  # by the attempt before
+        self._urgent: set[int] = set()  # topics that retention has overtaken: they are read first
 
     async def make(self) -> Backup:
         """Make a backup. After an interruption a new one goes on with what was finished.
+
+        If records of its state are deleted before they are copied, it moves on to a later state.
 
         Raises QuorumlogError, BackupError, OSError.
         """
         for _ in range(ATTEMPTS):
             cluster, state = await self._source.state()
             backup, unfinished = await self._attempt(cluster, state)
+            overtaken = [topic.name for topic in state.topics if topic.topic_id in self._source.overtaken]
+            self._urgent |= self._source.overtaken
             _, later = await self._source.state()
             changed = _thinned(state, later)
-            if not changed:
-                self._target.write(f"{BACKUPS}/{backup.id}.json", backup.to_json())
+            if not changed and not overtaken:
+                self._target.write(index_name(backup.id), backup.to_json())
                 self._target.delete(unfinished)
                 return backup
+        if overtaken:
+            problem = "retention deletes records faster than they are copied: raise --rate, or the limits"
+            raise BackupError(f"{', '.join(overtaken[:3])}: {problem}")
         raise BackupError(
             f"{', '.join(changed[:3])}: compacted, redacted or deleted whenever it was read: try again later"
         )
@@ -103,13 +114,14 @@ class BackupMaker:
                 is_agreed=self._source.is_agreed,
             )
             unfinished = f"{UNFINISHED}/{backup.birth_id}.json"
-            known = self._known_topics(backup, unfinished)
+            known = self._copied or self._known_topics(backup, unfinished)
             directory = SegmentDirectory(OsFiles(), Path(name))
-            for topic in state.topics:
+            for topic in sorted(state.topics, key=lambda each: each.topic_id not in self._urgent):
                 done = await self._topic(topic, state, known.get(topic.topic_id), directory)
-                backup = replace(backup, topics=(*backup.topics, done))
+                backup = backup.with_topic(done)
                 self._target.write(unfinished, backup.to_json())
-        return backup, unfinished
+        self._copied = {topic.topic_id: topic for topic in backup.topics}
+        return replace(backup, topics=tuple(self._copied[each.topic_id] for each in state.topics)), unfinished
 
     async def _put_state(self, state: entry_pb2.StateSnapshot, path: Path) -> BackupFile:
         content = state.SerializeToString(deterministic=True)
@@ -122,13 +134,20 @@ class BackupMaker:
 
     def _known_topics(self, backup: Backup, unfinished: str) -> dict[int, BackupTopic]:
         """Return the topics that the newest backup of this cluster has, or an interrupted one."""
-        if not (backup.is_agreed and backup.birth_id):  # a log without an id could be any
+        if self._is_full or not (backup.is_agreed and backup.birth_id):  # a log without an id could be any
             return {}
-        names = [*self._target.names(BACKUPS)[-1:], *self._target.names(UNFINISHED)]
         known: dict[int, BackupTopic] = {}
-        for earlier in (Backup.from_json(self._target.read(name)) for name in names):
-            if earlier.birth_id == backup.birth_id and earlier.is_agreed:
-                known |= {topic.topic_id: topic for topic in earlier.topics}
+        for name in (*map(index_name, backup_ids(self._target)[-1:]), unfinished):
+            with suppress(BackupError):  # missing or corrupt: its records are copied again
+                earlier = read_index(self._target, name)
+                is_trusted = earlier.is_agreed and earlier.format == FORMAT
+                # One that runs beside this one may have a later state.
+                if (
+                    is_trusted
+                    and earlier.birth_id == backup.birth_id
+                    and earlier.raft_index <= backup.raft_index
+                ):
+                    known |= {topic.topic_id: topic for topic in earlier.topics}
         return known
 
     async def _topic(
@@ -143,7 +162,12 @@ class BackupMaker:
         starts = [partition.start_offset for partition in topic.partitions]
         files: list[BackupFile] = []
         if known is not None and known.thinned_at == topic.thinned_at:
-            files, reached = list(known.files), known.ends
+            reached = known.ends
+            for file in known.files_from(starts):
+                if not await self._is_there(file):
+                    reached = file.starts
+                    break
+                files.append(file)
             if files and files[-1].size < SMALL_BYTES and reached != ends:
                 reached = files.pop().starts
             new_ones = [0] * (len(starts) - len(reached))
@@ -197,8 +221,17 @@ class BackupMaker:
 
     async def _put(self, file: BackupFile, path: Path) -> None:
         """Copy a file to the target, unless it is there."""
-        if await asyncio.to_thread(self._target.size, file.name) != file.size:
+        if not await self._is_there(file):
             await asyncio.to_thread(self._target.put, file.name, path)
+            self._intact.add(file.name)
+
+    async def _is_there(self, file: BackupFile) -> bool:
+        """Read a file in the target to its end, and say whether it is intact."""
+        if file.name in self._intact or await asyncio.to_thread(
+            is_intact, file, self._target.pieces(file.name)
+        ):
+            self._intact.add(file.name)
+        return file.name in self._intact
 
 
 def _thinned(state: entry_pb2.StateSnapshot, later: entry_pb2.StateSnapshot) -> list[str]:

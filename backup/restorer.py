@@ -6,15 +6,14 @@ attempt goes on with what is there.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final
 
-from quorumlog.backup.checker import check_file
-from quorumlog.backup.index import Backup, BackupError, BackupFile
-from quorumlog.backup.target import Target
+from quorumlog.backup.checker import check_file, check_topics, is_intact
+from quorumlog.backup.index import Backup, BackupError
+from quorumlog.backup.target import Target, pieces_of, write_durably
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.proto import entry_pb2
@@ -51,17 +50,13 @@ def restore(
         raise BackupError(f"{path} is not empty: name a new directory")
     draft = path.with_name(f"{path.name}.restoring")
     files = draft / "files"
-    files.mkdir(parents=True, exist_ok=True)
+    OsFiles().make_directory(files)
     done = 0
     for file in backup.files:
         copy = files / Path(file.name).name
-        if not _is_whole(file, copy):
-            temporary = copy.with_name(f"{copy.name}.tmp")
-            target.get(file.name, temporary)
-            check_file(file, temporary)
-            with temporary.open("rb") as content:
-                os.fsync(content.fileno())
-            temporary.replace(copy)
+        if not is_intact(file, pieces_of(copy)):  # an earlier attempt may have brought it
+            write_durably(copy, target.pieces(file.name))
+            check_file(file, pieces_of(copy))
         done += file.size
         report(done, "")
     state_file = files / Path(backup.state.name).name
@@ -83,18 +78,10 @@ def restore(
     draft.rmdir()
 
 
-def _is_whole(file: BackupFile, copy: Path) -> bool:
-    """Has an earlier attempt brought this file?"""
-    try:
-        check_file(file, copy)
-    except (FileNotFoundError, BackupError):
-        return False
-    return True
-
-
 def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -> entry_pb2.StateSnapshot:
     """Return the state that a new cluster begins with. All its nodes make the same one."""
     state = entry_pb2.StateSnapshot.FromString(content)
+    check_topics(backup, state)
     state.raft_index += ENTRIES_LATER
     next_base = state.raft_index + 1
     state.log_start = next_base
@@ -127,9 +114,6 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
         )
         if keeps_all:
             topics[backed.topic_id].settings.ClearField("retention_ms")
-        partitions = topics[backed.topic_id].partitions
-        for partition, start in zip(partitions, backed.files[0].starts, strict=False):
-            partition.start_offset = max(partition.start_offset, start)
     return state
 
 

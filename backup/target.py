@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+import re
+import secrets
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 from quorumlog.backup.index import BackupError
 from quorumlog.proto.extras import require
+from quorumlog.storage.files import FileSystem, OsFiles, write_all
 
 S3: Final = "s3://"
+_URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
+_PIECE_BYTES: Final = 1 << 20
+_OS_FILES: Final = OsFiles()
 
 
 class Target(Protocol):
@@ -21,8 +25,8 @@ class Target(Protocol):
     def names(self, folder: str) -> Sequence[str]:
         """Return the names in a folder, ascending."""
 
-    def size(self, name: str) -> int | None:
-        """Return the size of a file; None if there is none."""
+    def pieces(self, name: str) -> Iterator[bytes]:
+        """Yield a file's bytes."""
 
     def read(self, name: str) -> bytes:
         """Return a small file's bytes."""
@@ -33,74 +37,76 @@ class Target(Protocol):
     def put(self, name: str, source: Path) -> None:
         """Copy a file there."""
 
-    def get(self, name: str, path: Path) -> None:
-        """Copy a file from there."""
-
     def delete(self, name: str) -> None:
         """Remove a file."""
 
 
 def open_target(where: str) -> Target:
     """Return the target for a directory, or for s3://BUCKET/PREFIX. Raises BackupError, MissingExtra."""
-    return S3Target(where) if where.startswith(S3) else DirectoryTarget(Path(where))
+    if where.startswith(S3):
+        return S3Target(where)
+    if _URL.match(where):
+        raise BackupError(f"expected a directory or {S3}BUCKET/PREFIX, got {where}")
+    return DirectoryTarget(Path(where))
+
+
+def pieces_of(path: Path, files: FileSystem = _OS_FILES) -> Iterator[bytes]:
+    """Yield the bytes of a local file. Raises BackupError, OSError."""
+    try:
+        file = files.open(path, writable=False)
+    except FileNotFoundError:
+        raise BackupError(f"{path} is missing") from None
+    for position in range(0, file.size(), _PIECE_BYTES):
+        yield file.pread(_PIECE_BYTES, position)
+
+
+def write_durably(path: Path, pieces: Iterable[bytes], files: FileSystem = _OS_FILES) -> None:
+    """Write a local file whole or not at all, even if another process writes it too. Raises OSError."""
+    files.make_directory(path.parent)
+    temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")
+    try:
+        file, position = files.open(temporary, create=True), 0
+        for piece in pieces:
+            write_all(file, piece, position)
+            position += len(piece)
+        file.fsync()
+        files.rename(temporary, path)
+    except BaseException:
+        with suppress(OSError):
+            files.unlink(temporary)
+        raise
+    files.sync_directory(path.parent)
 
 
 class DirectoryTarget:
     """See Target."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, files: FileSystem = _OS_FILES) -> None:
         self._path = path
+        self._files = files
 
     def names(self, folder: str) -> Sequence[str]:
-        path = self._path / folder
-        there = path.iterdir() if path.is_dir() else ()
+        try:
+            there = self._files.list(self._path / folder)
+        except (FileNotFoundError, NotADirectoryError):
+            return ()
         return sorted(f"{folder}/{each.name}" for each in there if not each.name.endswith(".tmp"))
 
-    def size(self, name: str) -> int | None:
-        path = self._path / name
-        return path.stat().st_size if path.exists() else None
+    def pieces(self, name: str) -> Iterator[bytes]:
+        return pieces_of(self._path / name, self._files)
 
     def read(self, name: str) -> bytes:
-        try:
-            return (self._path / name).read_bytes()
-        except FileNotFoundError:
-            raise BackupError(f"{self._path / name} is missing") from None
+        return b"".join(self.pieces(name))
 
     def write(self, name: str, content: bytes) -> None:
-        with self._temporary(name).open("wb") as file:
-            file.write(content)
-            os.fsync(file.fileno())
-        self._place(name)
+        write_durably(self._path / name, [content], self._files)
 
     def put(self, name: str, source: Path) -> None:
-        temporary = self._temporary(name)
-        shutil.copyfile(source, temporary)
-        with temporary.open("rb") as file:
-            os.fsync(file.fileno())
-        self._place(name)
-
-    def get(self, name: str, path: Path) -> None:
-        try:
-            shutil.copyfile(self._path / name, path)
-        except FileNotFoundError:
-            raise BackupError(f"{self._path / name} is missing") from None
+        write_durably(self._path / name, pieces_of(source), self._files)
 
     def delete(self, name: str) -> None:
-        (self._path / name).unlink(missing_ok=True)
-
-    def _temporary(self, name: str) -> Path:
-        path = self._path / f"{name}.tmp"
-        path.parent.mkdir(parents=True, exist_ok=True)
-        return path
-
-    def _place(self, name: str) -> None:
-        path = self._path / name
-        path.with_name(f"{path.name}.tmp").replace(path)
-        descriptor = os.open(path.parent, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        with suppress(FileNotFoundError):
+            self._files.unlink(self._path / name)
 
 
 class S3Target:
@@ -126,15 +132,14 @@ class S3Target:
             found = [each["Key"] for page in pages for each in page.get("Contents", ())]
         return sorted(name.removeprefix(self._prefix) for name in found)
 
-    def size(self, name: str) -> int | None:
-        with _told(self._where(name)):
-            found = self._client.list_objects_v2(Bucket=self._bucket, Prefix=self._prefix + name, MaxKeys=1)
-        return next((int(each["Size"]) for each in found.get("Contents", ())), None)
-
-    def read(self, name: str) -> bytes:
+    def pieces(self, name: str) -> Iterator[bytes]:
         with _told(self._where(name)):
             found = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)
-            return bytes(found["Body"].read())
+            with closing(found["Body"]) as body:
+                yield from body.iter_chunks(_PIECE_BYTES)
+
+    def read(self, name: str) -> bytes:
+        return b"".join(self.pieces(name))
 
     def write(self, name: str, content: bytes) -> None:
         with _told(self._where(name)):
@@ -143,10 +148,6 @@ class S3Target:
     def put(self, name: str, source: Path) -> None:
         with _told(self._where(name)):
             self._client.upload_file(str(source), self._bucket, self._prefix + name)
-
-    def get(self, name: str, path: Path) -> None:
-        with _told(self._where(name)):
-            self._client.download_file(self._bucket, self._prefix + name, str(path))
 
     def delete(self, name: str) -> None:
         with _told(self._where(name)):

@@ -64,18 +64,19 @@ def _done(options: Options, **job: Any) -> Any | None:
     metavar="DIR",
     help="the data directory of a node that does not run (default: the running cluster)",
 )
+@click.option("--full", is_flag=True, help="copy all records again, instead of reusing the last backup")
 @KEY_FILE
 def create(options: Options) -> int:
     """Back up a cluster as of one moment, to a directory or an S3-compatible store.
 
     It holds records, topics, settings, groups with their offsets, and producers. The next backup to the same
-    place copies only what came since.
+    place checks the files of the last one, and copies only what is new, missing or corrupt.
 
     If a majority of the nodes is lost for good, --data makes a backup from one that is left: all that it has,
     but perhaps not the last records that were acknowledged. A new cluster can begin with it.
     """
     job = {"bytes_per_s": options.rate * 10**6, "directory": options.data, **_cluster_of(options)}
-    made = _done(options, do="make", keys=keys_of(options), **job)
+    made = _done(options, do="make", full=options.full, keys=keys_of(options), **job)
     if made is None:
         return 1
     if not print_structured(made, options.output):

@@ -42,7 +42,9 @@ def run_job(**job: Any) -> Any:
                 raise BackupFailed(said["error"] + (f"\n{said['hint']}" if said["hint"] else ""))
             if "result" in said:
                 return said["result"]
-            if time.monotonic() - shown_s >= LINE_EVERY_S:
+            if "warning" in said:
+                complain(f"warning: {said['warning']}")
+            elif time.monotonic() - shown_s >= LINE_EVERY_S:
                 shown_s = time.monotonic()
                 complain(f"{sized(said['done'])} so far" + (f", {said['topic']}" if said["topic"] else ""))
         raise BackupFailed("the process has ended without a result")

@@ -10,12 +10,13 @@ import pytest
 
 import quorumlog
 from quorumlog.backup import maker as maker_module
+from quorumlog.backup.catalogue import all_backups, find_backup
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.directory_reader import read_directory
 from quorumlog.backup.fork import fork
 from quorumlog.backup.index import Backup, BackupError
-from quorumlog.backup.maker import BackupMaker, all_backups
+from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import (
     ENTRIES_LATER,
     EPOCHS_LATER,
@@ -217,10 +218,10 @@ async def test_a_backup_is_opened_like_a_log(log: AsyncEmbeddedLog, target: Dire
 
 def test_other_content_is_no_backup(tmp_path: Path) -> None:
     target = open_target(str(tmp_path))
-    for text, problem in (("{}", "no backup"), ('{"format": 2}', "newer"), ("nonsense", "no backup")):
-        target.write("backups/x.json", text.encode())
+    for text, problem in (("{}", "no backup"), ('{"format": 3}', "newer"), ("nonsense", "no backup")):
+        target.write("backups/20260101T000000000Z.json", text.encode())
         with pytest.raises(BackupError, match=problem):
-            all_backups(target)
+            find_backup(target, "")
     with pytest.raises(BackupError, match="expected s3://BUCKET"):
         open_target("s3:///x")
 

@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 
 import quorumlog
+from quorumlog.backup.catalogue import all_backups
 from quorumlog.backup.checker import check
 from quorumlog.backup.index import BackupError
-from quorumlog.backup.maker import all_backups
 from quorumlog.backup.target import Target, open_target
 from quorumlog.local.addresses import free_ports
 from tests.backup.test_backup import back_up, content, fill, silent
@@ -48,6 +48,7 @@ def bucket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         f"-{name}.port.grpc={port}" for name, port in zip(SERVERS, ports[len(SERVERS) :], strict=True)
     ]
     options += ["-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.volumeSizeLimitMB=100", "-volume.max=20"]
+    options += ["-master.telemetry=false", "-s3.port.iceberg=0"]
     with (
         (directory / "log").open("wb") as log,
         pytest.MonkeyPatch.context() as environment,
@@ -57,6 +58,7 @@ def bucket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             stderr=log,
         ) as process,
     ):
+        environment.setenv("AWS_EC2_METADATA_DISABLED", "true")
         environment.setenv("AWS_ACCESS_KEY_ID", "key")
         environment.setenv("AWS_SECRET_ACCESS_KEY", "secret")
         environment.setenv("AWS_DEFAULT_REGION", "us-east-1")
@@ -86,9 +88,11 @@ async def test_a_backup_comes_back(bucket: str, target: Target, tmp_path: Path) 
         first = await back_up(log, target)
         await fill(log, "orders", 10)
         second = await back_up(log, target)
+        target.write(second.files[1].name, bytes(second.files[1].size))
+        third = await back_up(log, target)  # writes that file again
         expected = await content(log)
-    assert [each.id for each in all_backups(target)] == [first.id, second.id]
-    for backup in (first, second):
+    assert [each.id for each in all_backups(target)] == [first.id, second.id, third.id]
+    for backup in (first, third):
         check(backup, target, silent)
     async with quorumlog.open_async(f"backup:{bucket}/orders") as copy:
         assert await content(copy) == expected
