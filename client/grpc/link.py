@@ -155,9 +155,12 @@ class GrpcStream(ProduceStream):
 
     async def read(self) -> Any | None:
         """See ResponseStream."""
+        cancellations = _cancellations()
         try:
             response = await self._call.read()
         except grpc.aio.AioRpcError as error:
+            if _cancellations() > cancellations:  # gRPC swallows one that comes while a stream fails to open
+                raise asyncio.CancelledError from None
             raise self._link._ended(error, self._address, accepted=self._accepted) from error
         except asyncio.CancelledError:
             if being_cancelled():
@@ -180,3 +183,8 @@ class GrpcStream(ProduceStream):
     def cancel(self) -> None:
         """See ResponseStream."""
         self._call.cancel()
+
+
+def _cancellations() -> int:
+    task = asyncio.current_task()
+    return 0 if task is None else task.cancelling()
