@@ -189,8 +189,8 @@ class MemberPartitions:
             self._abandon(kept)
             if kept:
                 commits = [self._last_commit(partition) for partition in kept]
+                self._reading.end(kept)  # first: a later commit that named them would be refused as a whole
                 await self._stream.commit(commits, release=True, keep=self.options.commit == "manual")
-            self._reading.end(kept)
             for partition in kept:
                 del self._grants[partition]
         except QuorumlogError as error:
