@@ -28,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PACKAGES := proto storage raft machine node client local command embedded backup testing
 
 .PHONY: help setup run test test-python test-pythons test-plain operate chaos simulate bench soak compare check docs format lint types imports generated proto sync monitoring links clean coverage fuzz promises mutants test-hosts test-kubernetes
-.PHONY: test-integration test-all release test-languages
+.PHONY: test-integration test-all release test-languages workers
 
 help:
 	@echo 'make run [INPUT=file] [ONCE=1]   start three nodes, and test them with real input'
@@ -48,10 +48,11 @@ help:
 	@echo '                                 inject random faults on a simulated clock, network and disk'
 	@echo 'make bench [ONLY=case,...] [PEERS=etcd,nats] [REPEATS=5] [GIB=0.5]   measure speed, and compare with peers'
 	@echo 'make soak [MINUTES=60]           load a cluster for a long time, and see what grows'
-	@echo 'make compare BASE=COMMIT [ROUNDS=9]   compare the speed of this checkout with that of another commit'
+	@echo 'make compare BASE=COMMIT [ROUNDS=9] [ONLY=case,...]   compare the speed of this checkout with that of another commit'
 	@echo 'make fuzz [SECONDS=60] [SEED=N]   feed malformed bytes to every decoder'
 	@echo 'make mutants [ONLY=name,...] [BY=tests|runs] [MINUTES=N]   plant bugs; the tests must find each'
 	@echo 'make promises [SECONDS=60] [SEED=N] [ONLY=test]   check the guarantees with random calls and faults'
+	@echo 'make workers [PROGRAMS=2000] [FROM=0]   run generated worker programs; none may lose, repeat or stall'
 	@echo 'make test-languages              run the example clients in Go, Rust and Node, and grpcurl'
 	@echo 'make release [BASE=image]        build sdist, wheel, image, SBOM and checksums in dist/; publishes nothing'
 	@echo 'make format | lint | types | imports | generated | proto | sync | monitoring | coverage | clean'
@@ -142,7 +143,7 @@ soak: setup
 
 # The same work for this checkout and another commit, in turns: one ratio for each case.
 compare: setup
-	@$(BIN)/python -m bench.compare $(BASE) --rounds $(ROUNDS)
+	@$(BIN)/python -m bench.compare $(BASE) --rounds $(ROUNDS) $(if $(ONLY),--only $(ONLY))
 
 # Every decoder of bytes from network or disk, with mutated samples; findings go to tests/fuzz/corpus.
 fuzz: setup
@@ -158,6 +159,10 @@ promises: export QUORUMLOG_PROMISES_SEED = $(or $(SEED),$(shell $(BIN)/python -c
 promises: export QUORUMLOG_PROMISES_SECONDS = $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 promises: setup
 	@$(BIN)/python -m pytest tests/promises -p no:cacheprovider $(if $(ONLY),-k '$(ONLY)')
+
+# Worker programs generated from seeds, against a real node; the last line is JSON.
+workers: setup
+	@$(BIN)/python -m tests.workers --programs $(or $(PROGRAMS),2000) --from $(FROM)
 
 check: lint types imports generated docs
 
