@@ -1,4 +1,4 @@
-"""`make compare BASE=COMMIT [ROUNDS=9]`: this checkout beside another commit, at the same work, in turns.
+"""`make compare BASE=COMMIT [ROUNDS=9] [ONLY=case,...]`: this checkout beside another commit, in turns.
 
 Each side has three nodes and one client, of its own code and in an environment of its own. In each round
 every case runs on both sides, the other one first each time, so that whatever else the machine does meets
@@ -142,6 +142,16 @@ def _environment() -> dict[str, str]:
     return {key: value for key, value in os.environ.items() if not key.startswith(foreign)}
 
 
+def _chosen(only: list[str], this: Side, base: Side) -> list[str]:
+    """Return the cases that were asked for, or all, without those that the base cannot run."""
+    if unknown := [case for case in only if case not in this.cases]:
+        raise SystemExit(f"ONLY: expected some of {','.join(this.cases)}, got {','.join(unknown)}")
+    cases = [case for case in this.cases if not only or case in only]
+    if skipped := [case for case in cases if case not in base.cases]:
+        print(f"skipped, because the base lacks the feature: {', '.join(skipped)}", file=sys.stderr)
+    return [case for case in cases if case not in skipped]
+
+
 async def compare(base: str, rounds: int, only: list[str]) -> dict[str, float]:
     """Return the ratio of this checkout's rate to that of `base`, by case."""
     pythons = {"this": ROOT / ".venv" / "bin" / "python", "base": checkout(base)}
@@ -153,7 +163,7 @@ async def compare(base: str, rounds: int, only: list[str]) -> dict[str, float]:
                 stack.enter_context(tempfile.TemporaryDirectory(dir=CHECKOUTS, prefix=f"{name}-"))
             )
             sides.append(await stack.enter_async_context(Side(name, python, directory)))
-        cases = [case for case in sides[0].cases if not only or case in only]
+        cases = _chosen(only, *sides)
         for number in range(rounds + 1):
             for case in cases:
                 for side in sides if number % 2 else sides[::-1]:
@@ -180,7 +190,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="compare", description=__doc__)
     parser.add_argument("base", help="the commit to compare with")
     parser.add_argument("--rounds", type=int, default=9, help="(default: %(default)s)")
-    parser.add_argument("--only", action="append", default=[], metavar="CASE")
+    parser.add_argument(
+        "--only", action="extend", type=lambda text: text.split(","), default=[], metavar="CASE,..."
+    )
     given = parser.parse_args()
     print(json.dumps(asyncio.run(compare(given.base, max(2, given.rounds), given.only))))
     return 0

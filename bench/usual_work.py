@@ -3,6 +3,7 @@
     python usual_work.py ADDRESSES      each line of stdin: the name of a case; each line of stdout: its rate
 
 It uses only the public API of the client, so that it runs on old and new commits alike. Rates are per second.
+The first line of stdout names the cases that this commit can run.
 """
 
 from __future__ import annotations
@@ -10,21 +11,29 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
+import uuid
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any
 
 import uvloop
 
-from quorumlog.client import AsyncClient, AsyncProducer
+from quorumlog.client import AsyncClient, AsyncConsumer, AsyncProducer
 
 VALUE = bytes(100)
 AWAITED = 200
 CONCURRENT, SENDS_EACH = 64, 20
 PIPELINED = 200_000
 SINGLY = 20_000
+JOBS, WORKERS = 10_000, 64
+PROCESSED = 50_000
 
 
 class UsualWork:
-    """The cases by name; each returns how many records it handled."""
+    """The cases by name; each returns how many records it handled since `began_s`.
+
+    A member of a group starts the clock again at its first record: before that it waits for the leader.
+    """
 
     def __init__(self, client: AsyncClient, producer: AsyncProducer[bytes, bytes]) -> None:
         self._client = client
@@ -36,6 +45,14 @@ class UsualWork:
             "submitted": self._submitted,
             "consume": self._consume,
         }
+        in_groups = {  # with the method that a commit needs for the case
+            "group": (self._group, "describe_group"),
+            "queue": (self._queue, "queue"),
+            "processor": (self._processor, "processor"),
+            "process": (self._process, "process"),
+        }
+        self.cases |= {name: case for name, (case, method) in in_groups.items() if hasattr(client, method)}
+        self.began_s = 0.0
 
     async def _awaited(self) -> int:
         for _ in range(AWAITED):
@@ -67,6 +84,69 @@ class UsualWork:
                 count += 1
         return count
 
+    async def _group(self) -> int:
+        count = 0
+        consumer: AsyncConsumer[bytes, bytes] = self._client.consumer("consumed", group=_new_group())
+        async with consumer:  # with the automatic commit
+            await consumer.getone()
+            self.began_s = time.perf_counter()
+            async for _ in consumer:
+                count += 1
+                if count == PIPELINED - 1:
+                    break
+        return count
+
+    async def _queue(self) -> int:
+        count = 0
+
+        async def handle(_job: object) -> None:
+            nonlocal count
+            count += 1
+            if count == 1:
+                self.began_s = time.perf_counter()
+            elif count == JOBS:
+                await queue.close()
+
+        queue: Any = self._client.queue("consumed", group=_new_group(), concurrency=WORKERS)
+        async with queue:
+            await queue.run(handle)
+        return count
+
+    async def _processor(self) -> int:
+        count = 0
+        processor: Any = self._client.processor("consumed", group=_new_group())
+        async with processor:
+            async for batch in processor:
+                if not count:
+                    self.began_s = time.perf_counter()
+                for record in batch:
+                    batch.send("bulk", record.value)
+                count += len(batch)
+                if count >= PROCESSED:
+                    break
+        return count
+
+    async def _process(self) -> int:
+        count = 0
+
+        async def handle(record: Any, results: Any) -> None:
+            nonlocal count
+            results.send("bulk", record.value)
+            count += 1
+            if count == 1:
+                self.began_s = time.perf_counter()
+            elif count == PROCESSED:
+                processing.cancel()
+
+        processing = asyncio.create_task(self._client.process("consumed", group=_new_group(), handler=handle))
+        with suppress(asyncio.CancelledError):
+            await processing
+        return count
+
+
+def _new_group() -> str:
+    return uuid.uuid4().hex
+
 
 async def main(addresses: str) -> None:
     """Serve until stdin ends."""
@@ -78,9 +158,9 @@ async def main(addresses: str) -> None:
             work = UsualWork(client, producer)
             print(" ".join(work.cases), flush=True)
             while line := await asyncio.to_thread(sys.stdin.readline):
-                began_s = time.perf_counter()
+                work.began_s = time.perf_counter()
                 count = await work.cases[line.strip()]()
-                print(count / (time.perf_counter() - began_s), flush=True)
+                print(count / (time.perf_counter() - work.began_s), flush=True)
 
 
 if __name__ == "__main__":
