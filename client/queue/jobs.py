@@ -250,7 +250,8 @@ class QueueJobs:
                     self._give_up(place, offset, Failed(given.attempt, None, str(error)[:200]))
             return
         found = {record.offset for record in records}
-        for offset in set(offsets) - found:  # retention was faster
+        for offset in set(offsets) - found:  # deleted since the leader gave it out: there is nothing to do
+            self.outcomes.add(place, offset)
             self._held.pop((place, offset), None)
         for record in records:
             self._add(place, given.attempt, record)

@@ -49,11 +49,11 @@ class JobReader:
         self._size = 0
 
     async def read(self, given: service_pb2.JobRange, token: bytes) -> list[Record]:
-        """Return the records of a range, without those that retention took. Raises QuorumlogError."""
+        """Return the records of a range, without those that were deleted. Raises QuorumlogError."""
         records: list[Record] = []
         offset, end = given.first, given.first + given.count
         while offset < end:
-            kept = self._find(given, offset)
+            kept: _Kept | int | None = self._find(given, offset)
             if kept is None:
                 try:
                     kept = await self._fetch(given, offset, token)
@@ -62,6 +62,9 @@ class JobReader:
                         raise
                     offset = error.earliest
                     continue
+            if isinstance(kept, int):
+                offset = kept
+                continue
             records += kept.records(given, offset, end)
             offset = max(offset + 1, kept.end)
         return records
@@ -77,8 +80,8 @@ class JobReader:
                 return kept
         return None
 
-    async def _fetch(self, given: service_pb2.JobRange, offset: int, token: bytes) -> _Kept:
-        """Fetch the batch with this record, and keep it with those that come along."""
+    async def _fetch(self, given: service_pb2.JobRange, offset: int, token: bytes) -> _Kept | int:
+        """Fetch the batch with this record, and keep it with those that come along; or find a gap's end."""
         request = pb.FetchRequest(
             topic=given.topic,
             topic_id=given.topic_id,
@@ -89,6 +92,8 @@ class JobReader:
             after=[token],
         )
         response = await self._connection.call(request)
+        if not response.batches and response.next_offset > offset:
+            return response.next_offset
         if not response.batches:
             raise Unavailable(f"{given.topic}/{given.partition}: there is no record at {offset} yet")
         first, *others = response.batches

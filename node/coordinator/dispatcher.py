@@ -123,6 +123,8 @@ class Dispatcher:
                 self._partitions[place] = QueuePartition(ownership, number, self._loads, now_s)
         for place in [place for place in self._partitions if place[0] not in group.topics]:
             self._partitions.pop(place).close()
+        for partition in self._partitions.values():
+            partition.drop_deleted()
         self.topics_changed()
         self._follow_pause(now_s)
         return lost

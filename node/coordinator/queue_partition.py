@@ -101,6 +101,11 @@ class QueuePartition:
         failure = self._settled.failed.get(offset)
         return 1 if failure is None else failure.attempts + 1
 
+    def has(self, member_id: int, offset: int) -> bool:
+        """Does this member have the record?"""
+        held = self.in_hand.get(offset)
+        return held is not None and held.member_id == member_id
+
     def ready(self, end: int, now_s: float) -> int:
         """Return about how many records can be given out; `end`: of the partition."""
         while self._waiting and self._waiting[0][0] <= now_s:
@@ -185,6 +190,12 @@ class QueuePartition:
             else:  # retention was faster
                 self._let_go(offset)
         return late
+
+    def drop_deleted(self) -> None:
+        """Free the members of records that retention or a trim has deleted: they may never settle them."""
+        start = self._offset
+        for offset in [offset for offset in self.in_hand if offset < start]:
+            self._let_go(offset)
 
     def withdraw(self, end: int) -> list[Run]:
         """Give out nothing below this offset any more. Return the records there that no one has."""

@@ -7,9 +7,11 @@ import logging
 import random
 from collections import Counter
 from collections.abc import Coroutine, Iterable, Mapping
+from dataclasses import replace
+from itertools import groupby
 from typing import Any, Final, Protocol
 
-from quorumlog.machine.group.settled import Failure
+from quorumlog.machine.group.settled import Failure, Settled
 from quorumlog.machine.result import Refused
 from quorumlog.node.coordinator.assignors import Place
 from quorumlog.node.coordinator.dispatcher import Dispatcher, Job
@@ -17,9 +19,11 @@ from quorumlog.node.coordinator.lease_clock import LeaseClock
 from quorumlog.node.coordinator.queue_partition import Range
 from quorumlog.node.coordinator.readers import Readers
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reader import Place as TopicPlace
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.queue.dead_letters import DeadLetters
+from quorumlog.node.service.queue.gaps import Gaps
 from quorumlog.node.service.queue.lanes import Lanes
 from quorumlog.node.service.queue.settler import Settler, Where
 from quorumlog.node.service.write import run_alone
@@ -63,6 +67,7 @@ class QueueKeeper:
         self._machine = raft_group.machine
         self._readers = readers
         self._dead_letters = DeadLetters(raft_group)
+        self._gaps = Gaps(raft_group)
         self._members: dict[int, QueueMember] = {}  # by member id
         self._dispatchers: dict[int, Dispatcher] = {}  # by group id; empty unless this node leads
         self.failures = Counter[int]()  # attempts that this leader saw fail, by group id
@@ -149,7 +154,7 @@ class QueueKeeper:
         """Hand out jobs until it is cancelled: another node leads."""
         self._clock = clock
         self._expires_s = self._overdue_s = self._resumes_s = 0.0  # by the new clock
-        lanes = Lanes(self._raft_group, self._do)
+        lanes = Lanes(self._raft_group, self.settler, self._do)
         self._machine.groups.settles = []
         try:
             for group in self._machine.groups:
@@ -199,12 +204,41 @@ class QueueKeeper:
             change = entry_pb2.ConfigureGroup(group_id=dispatcher.group.group_id, settings=pause)
             self._do(self._configure(change))
         for job in dispatcher.hand_out(now_s):
-            given.setdefault(job.member_id, []).append(job)
+            topic, first = self._machine.topics.with_id(job.place[0]), job.records.first
+            assert topic is not None, f"topic {job.place[0]} has jobs"
+            place, member = TopicPlace(topic, job.place[1]), self._members.get(job.member_id)
+            if member is not None and self._gaps.are_possible(place, first, first + job.records.count):
+                self._do(self._give_without_gaps(dispatcher, member, job, place))
+            else:
+                given.setdefault(job.member_id, []).append(job)
         for member_id, jobs in given.items():
             if member_id in self._members:
                 self._members[member_id].give(jobs)
             else:  # it has hung up just now
                 dispatcher.release(member_id)
+
+    async def _give_without_gaps(
+        self, dispatcher: Dispatcher, member: QueueMember, job: Job, place: TopicPlace
+    ) -> None:
+        """Give a member the records of a range, and settle the offsets that have none."""
+        offsets = range(job.records.first, job.records.first + job.records.count)
+        try:
+            gaps = await self._gaps.find(place, offsets.start, offsets.stop)
+        except Exception as error:  # the member reads from any replica, and reports what it cannot read
+            logger.debug("queue %s: looking for gaps: %r", dispatcher.group.name, error)
+            gaps = Settled()
+        partition = dispatcher.partitions.get(job.place)
+        if partition is None or partition.granted_at != job.granted_at or not self.is_attached(member):
+            return  # a seek, the member's next stream or its end frees these offsets
+        present = [each for each in offsets if partition.has(job.member_id, each) and not gaps.is_done(each)]
+        runs = [list(run) for _, run in groupby(enumerate(present), lambda each: each[1] - each[0])]
+        if runs:
+            member.give(job._replace(records=replace(job.records, first=r[0][1], count=len(r))) for r in runs)
+        if gaps:
+            try:
+                await self.settler.settle(Where(member.group_id, job.place, job.granted_at), gaps.runs)
+            finally:  # if that has failed, the next hand-out finds them again
+                partition.give_back(job.member_id, filter(gaps.is_done, offsets))
 
     async def _configure(self, change: entry_pb2.ConfigureGroup) -> None:
         await run_alone(self._raft_group, entry_pb2.Operation(configure_group=change), _PROPOSAL_S)

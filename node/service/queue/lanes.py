@@ -17,7 +17,7 @@ from quorumlog.machine.topics import Topic
 from quorumlog.node.coordinator.dispatcher import Dispatcher
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Place
-from quorumlog.node.service.queue.settler import Where
+from quorumlog.node.service.queue.settler import Settler, Where
 from quorumlog.node.service.write import proposal_of, results_of
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.delays import PARTITIONS, lane_of, stay_ms, topic_of
@@ -45,11 +45,15 @@ class Lanes:
     """See the module."""
 
     def __init__(
-        self, raft_group: RaftGroup, do: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
+        self,
+        raft_group: RaftGroup,
+        settler: Settler,
+        do: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
         """`do`: begin something that may fail."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
+        self._settler = settler
         self._do = do
         self._anchors: dict[Where, _Anchor] = {}
         self._moving: dict[Where, asyncio.Task[None]] = {}
@@ -64,7 +68,7 @@ class Lanes:
         for lane in range(1, PARTITIONS):
             try:
                 self._look_at(dispatcher, topic, lane, now_ms)
-            except (Damaged, NotHere, ValueError) as error:  # ValueError: retention will move the queue
+            except (Damaged, NotHere) as error:
                 logger.warning("%s/%d: jobs wait there: %s", topic.name, lane, error)
 
     def _now_ms(self, now_s: float) -> int:
@@ -82,8 +86,8 @@ class Lanes:
         offset = dispatcher.group.topics[topic.topic_id].offset(lane) or 0
         if where in self._moving or offset >= topic.partitions[lane].next_offset:
             return
-        ((_, head), *_) = self._machine.views.rows(topic.topic_id, lane, offset, 0, 1)
-        if self._left_ms(where, head, now_ms) is not None:
+        head = self._machine.views.rows(topic.topic_id, lane, offset, 0, 1)
+        if not head or self._left_ms(where, head[0][1], now_ms) is not None:
             task = self._moving[where] = self._do(self._move(where, topic, offset, now_ms))
             task.add_done_callback(lambda _: self._moving.pop(where))
 
@@ -105,14 +109,18 @@ class Lanes:
         reader = self._raft_group.reader
         selected = reader.select(Place(topic, where.place[1]), offset, DEFAULT_BYTES)
         message = await reader.message(selected)
-        moves = []
-        for (_, row), fetched in zip(
-            selected.located, service_pb2.FetchResponse.FromString(message).batches, strict=True
-        ):
+        fetched = {each.base_offset: each for each in service_pb2.FetchResponse.FromString(message).batches}
+        moves, gaps = [], [(offset, selected.gap_end)]  # gaps: of redacted jobs
+        for _, row in selected.located:
             left_ms = self._left_ms(where, row, now_ms)
             if left_ms is None:
                 break
-            moves.append(self._move_one(where, topic, fetched, left_ms))
+            if row.base_offset in fetched:
+                moves.append(self._move_one(where, topic, fetched[row.base_offset], left_ms))
+            gaps.append((offset, row.base_offset if row.base_offset in fetched else row.next_offset))
+            offset = row.next_offset
+        if gaps := [(first, end) for first, end in gaps if first < end]:
+            moves.append(self._settler.settle(where, gaps))
         for result in await asyncio.gather(*moves, return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result

@@ -1,0 +1,81 @@
+"""Gaps: finds the offsets of a queue that redaction or compaction has left without a record.
+
+No worker can acknowledge those, so the leader settles them. Retention and trimming need none of this: they
+move the queue's offset in the state machine.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import Final
+
+from quorumlog.machine.group.settled import Settled
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Selection
+from quorumlog.proto import service_pb2
+from quorumlog.proto.batch import decode_batch
+from quorumlog.proto.delays import PREFIX
+
+_BATCHES_KEPT: Final = 32  # workers take a large batch in many small ranges: it is decoded once
+
+
+class Gaps:
+    """See the module."""
+
+    def __init__(self, raft_group: RaftGroup) -> None:
+        self._reader = raft_group.reader
+        self._machine = raft_group.machine
+        self._deltas: dict[tuple[int, ...], Sequence[int]] = {}  # by place, base offset and checksum
+
+    def are_possible(self, place: Place, first: int, end: int) -> bool:
+        """Say whether find() is needed for these offsets. It reads nothing."""
+        hidden = self._machine.redactions.hidden(*place.key)
+        return (
+            bisect_left(hidden, first) < bisect_left(hidden, end)
+            or self._machine.views.is_archived(*place.key, first)
+            or place.topic.name.startswith(PREFIX)  # a batch of delayed jobs is copied with its gaps
+        )
+
+    async def find(self, place: Place, first: int, end: int) -> Settled:
+        """Return the gaps among these offsets. The last one may reach beyond `end`.
+
+        Raises what Reader does, and BatchError.
+        """
+        gaps, offset = Settled(), first
+        while offset < end:
+            selected = self._reader.select(place, offset, 1)
+            row = selected.located[0][1] if selected.located else None
+            if row is None or row.base_offset > offset:
+                present = following = selected.gap_end if row is None else row.base_offset
+            elif row.count == row.span:
+                present, following = offset, row.next_offset
+            else:
+                deltas = await self._deltas_of(selected)
+                position = bisect_left(deltas, offset - row.base_offset)
+                present = row.base_offset + deltas[position] if position < len(deltas) else row.next_offset
+                following = min(present + 1, row.next_offset)
+            assert following > offset, f"offset {offset} was given out, and is beyond the end"
+            if present > offset:
+                gaps.add((offset, present))
+            offset = following
+        hidden = self._machine.redactions.hidden(*place.key)
+        for position in range(bisect_left(hidden, first), len(hidden)):
+            if hidden[position] > gaps.done_until(end):
+                break
+            gaps.add((hidden[position], hidden[position] + 1))
+        return gaps
+
+    async def _deltas_of(self, selected: Selection) -> Sequence[int]:
+        """Return the offsets that the first batch has records for, less its base offset."""
+        row = selected.located[0][1]
+        key = *selected.place.key, row.base_offset, row.body_crc
+        if key not in self._deltas:
+            deltas: Sequence[int] = ()
+            for each in service_pb2.FetchResponse.FromString(await self._reader.message(selected)).batches:
+                if each.base_offset == row.base_offset:
+                    deltas = decode_batch(each.header, each.body, max_batch_bytes=MAX_BYTES).offset_deltas
+            if len(self._deltas) >= _BATCHES_KEPT:
+                del self._deltas[next(iter(self._deltas))]
+            self._deltas[key] = list(deltas)  # a copy: it must not keep the batch in memory
+        return self._deltas[key]
