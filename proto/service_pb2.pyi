@@ -951,7 +951,7 @@ class MemberMessage(_message.Message):
     def __init__(self, join: _Optional[_Union[MemberJoin, _Mapping]] = ..., alive: _Optional[_Union[MemberAlive, _Mapping]] = ..., commit: _Optional[_Union[MemberCommit, _Mapping]] = ..., leave: _Optional[_Union[MemberLeave, _Mapping]] = ..., want: _Optional[_Union[MemberWant, _Mapping]] = ..., settle: _Optional[_Union[MemberSettle, _Mapping]] = ..., extend: _Optional[_Union[JobRanges, _Mapping]] = ..., give_back: _Optional[_Union[JobRanges, _Mapping]] = ...) -> None: ...
 
 class MemberJoin(_message.Message):
-    __slots__ = ("group", "settings", "uuid", "instance_id", "client_id", "host", "topics", "globs", "lease_ms", "held", "kind", "dead_letters", "jobs", "want")
+    __slots__ = ("group", "settings", "uuid", "instance_id", "client_id", "host", "topics", "globs", "lease_ms", "held", "kind", "dead_letters", "jobs", "want", "announces")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     UUID_FIELD_NUMBER: _ClassVar[int]
@@ -966,6 +966,7 @@ class MemberJoin(_message.Message):
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
     WANT_FIELD_NUMBER: _ClassVar[int]
+    ANNOUNCES_FIELD_NUMBER: _ClassVar[int]
     group: str
     settings: _entry_pb2.GroupSettings
     uuid: bytes
@@ -980,7 +981,8 @@ class MemberJoin(_message.Message):
     dead_letters: str
     jobs: _containers.RepeatedCompositeFieldContainer[JobRange]
     want: int
-    def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., held: _Optional[_Iterable[_Union[GroupOffset, _Mapping]]] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., want: _Optional[int] = ...) -> None: ...
+    announces: bool
+    def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., held: _Optional[_Iterable[_Union[GroupOffset, _Mapping]]] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., want: _Optional[int] = ..., announces: bool = ...) -> None: ...
 
 class MemberWant(_message.Message):
     __slots__ = ("records",)
@@ -989,7 +991,7 @@ class MemberWant(_message.Message):
     def __init__(self, records: _Optional[int] = ...) -> None: ...
 
 class JobRange(_message.Message):
-    __slots__ = ("topic", "topic_id", "partition", "granted_at", "first", "count", "attempt")
+    __slots__ = ("topic", "topic_id", "partition", "granted_at", "first", "count", "attempt", "suspect")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -997,6 +999,7 @@ class JobRange(_message.Message):
     FIRST_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    SUSPECT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     topic_id: int
     partition: int
@@ -1004,7 +1007,8 @@ class JobRange(_message.Message):
     first: int
     count: int
     attempt: int
-    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., attempt: _Optional[int] = ...) -> None: ...
+    suspect: bool
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., attempt: _Optional[int] = ..., suspect: bool = ...) -> None: ...
 
 class JobRanges(_message.Message):
     __slots__ = ("ranges",)
@@ -1021,20 +1025,22 @@ class MemberSettle(_message.Message):
     def __init__(self, number: _Optional[int] = ..., jobs: _Optional[_Iterable[_Union[SettledJobs, _Mapping]]] = ...) -> None: ...
 
 class SettledJobs(_message.Message):
-    __slots__ = ("topic_id", "partition", "granted_at", "first", "runs", "failed")
+    __slots__ = ("topic_id", "partition", "granted_at", "first", "runs", "failed", "begun")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     GRANTED_AT_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     RUNS_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
+    BEGUN_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     granted_at: int
     first: int
     runs: _containers.RepeatedScalarFieldContainer[int]
     failed: _containers.RepeatedCompositeFieldContainer[FailedJob]
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., first: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[_Union[FailedJob, _Mapping]]] = ...) -> None: ...
+    begun: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., first: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[_Union[FailedJob, _Mapping]]] = ..., begun: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class FailedJob(_message.Message):
     __slots__ = ("offset", "attempt", "delay_ms", "reason", "final", "expired")

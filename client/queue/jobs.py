@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from collections import deque
@@ -42,6 +43,7 @@ class _Held:
     attempt: int
     came_s: float
     since_s: float  # when its time began
+    is_suspect: bool  # it was lost with a consumer, and may have killed it
     is_taken: bool = False  # by the user
     is_settled: bool = False  # which may not be committed yet
 
@@ -118,6 +120,20 @@ class QueueJobs:
             self._set_window(min(2 * self._window, WINDOW_MAX))
         return None
 
+    async def announce(self, job: _AnyJob) -> None:
+        """Tell the leader of a suspect from take() before the user gets it. If cancelled, put it back."""
+        held = self._held_of(job)
+        if held is None or not held.is_suspect:
+            return
+        try:
+            with suppress(QuorumlogError):  # at worst one more loss does not count
+                await self.outcomes.announce(job._place, job.record.offset)
+        except asyncio.CancelledError:
+            held.is_taken = False
+            self._ready.appendleft(job)
+            self._wake()
+            raise
+
     async def settle(self, job: _AnyJob, failed: Failed | None) -> bool:
         """Tell the leader what has become of a job. Raises OutcomeUnknown."""
         self._take_from_user(job)
@@ -166,6 +182,7 @@ class QueueJobs:
     def say_held(self, join: service_pb2.MemberJoin) -> None:
         """See Holdings."""
         join.want = self._asked = self._window
+        join.announces = True
         join.jobs.extend(self._ranges(self._held).ranges)
 
     async def follow(
@@ -179,7 +196,7 @@ class QueueJobs:
             for given in message.jobs.ranges:
                 place = JobPlace(given.topic_id, given.partition, given.granted_at)
                 for offset in range(given.first, given.first + given.count):
-                    self._held[place, offset] = _Held(given.topic, given.attempt, now_s, now_s)
+                    self._held[place, offset] = _Held(given.topic, given.attempt, now_s, now_s, given.suspect)
                 begin(self._fetch(place, given, message.jobs.token))
             for answer in message.jobs.settled:
                 self.outcomes.answered(answer)

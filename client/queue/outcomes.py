@@ -48,6 +48,7 @@ class _Message:
 
     done: dict[JobPlace, set[int]] = field(default_factory=dict)
     failed: dict[JobPlace, dict[int, Failed]] = field(default_factory=dict)
+    begun: dict[JobPlace, set[int]] = field(default_factory=dict)
     answered: asyncio.Future[frozenset[JobPlace]] = field(
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
@@ -57,13 +58,13 @@ class _Message:
 
     def places(self) -> list[JobPlace]:
         """Return the partitions, in the order in which the message names them."""
-        return list(dict.fromkeys((*self.done, *self.failed)))
+        return list(dict.fromkeys((*self.done, *self.failed, *self.begun)))
 
     def to_wire(self, number: int) -> service_pb2.MemberMessage:
         """Return it as the leader reads it."""
         settle = pb.MemberSettle(number=number)
         for place in self.places():
-            jobs = settle.jobs.add(**place._asdict())
+            jobs = settle.jobs.add(**place._asdict(), begun=sorted(self.begun.get(place, ())))
             offsets = sorted(self.done.get(place, ()))
             if offsets:
                 jobs.first = offsets[0]
@@ -100,21 +101,18 @@ class Outcomes:
         self, place: JobPlace, offset: int, failed: Failed | None = None
     ) -> asyncio.Future[frozenset[JobPlace]]:
         """Have the leader told; `failed`: the job is not done."""
-        if self._is_over:
-            message = _Message()
-            _leave_unknown(message)
-            return message.answered
-        gathered = self._gathered
-        if gathered is None:
-            gathered = self._gathered = _Message()
-        gathered.size += 1
+        gathered = self._gather()
         if failed is None:
             gathered.done.setdefault(place, set()).add(offset)
         else:
             gathered.failed.setdefault(place, {})[offset] = failed
-        if self._task is None:
-            self._begin()
         return gathered.answered
+
+    async def announce(self, place: JobPlace, offset: int) -> None:
+        """Return once the leader knows that work on a job begins. Raises OutcomeUnknown."""
+        gathered = self._gather()
+        gathered.begun.setdefault(place, set()).add(offset)
+        await asyncio.shield(gathered.answered)
 
     async def flush(self) -> None:
         """Return when everything is told."""
@@ -137,6 +135,19 @@ class Outcomes:
         self._is_over = True
         if self._task is not None:
             self._task.cancel()
+
+    def _gather(self) -> _Message:
+        """Return the message that is sent next, for one more item."""
+        if self._is_over:
+            message = _Message()
+            _leave_unknown(message)
+            return message
+        if self._gathered is None:
+            self._gathered = _Message()
+        self._gathered.size += 1
+        if self._task is None:
+            self._begin()
+        return self._gathered
 
     def _begin(self) -> None:
         self._task = asyncio.get_running_loop().create_task(self._send())

@@ -115,7 +115,8 @@ class AsyncQueue(Surface, Generic[K, V]):
             membership.check()
             self._changed.clear()
             job = jobs.take()
-            if job is not None:  # nothing is awaited any more: a call that is cancelled loses no job
+            if job is not None:
+                await jobs.announce(job)  # nothing else is awaited: a call that is cancelled loses no job
                 return job
             if not jobs.is_prepared:
                 continue

@@ -47,7 +47,7 @@ class Dispatcher:
         self._readers = readers
         self._partitions: dict[Place, QueuePartition] = {}
         self._loads = Counter[int]()  # records in hand, by member
-        self._wants: dict[int, int] = {}  # member id -> how many records it can have in hand
+        self._wants: dict[int, int] = {}  # connected member's id -> how many records it can have in hand
         self._silent = set(group.members)  # members that have not said what they have
         self._begins_s = now_s + HELLO_S
         self._read: dict[int, set[int]] = {}  # member id -> ids of its topics
@@ -63,6 +63,10 @@ class Dispatcher:
     def want(self, member_id: int, records: int) -> None:
         """Note how many records a member can have in hand, all together."""
         self._wants[member_id] = min(records, WANT_MAX)
+
+    def disconnected(self, member_id: int) -> None:
+        """Give a member nothing until it says again what it wants."""
+        self._wants.pop(member_id, None)
 
     def held(self, member_id: int, jobs: Iterable[Job], now_s: float) -> Iterator[Job]:
         """Note what a member has brought from its last stream. Yield what is another's by now."""
@@ -99,6 +103,12 @@ class Dispatcher:
         partition = self._partitions.get(job.place)
         if partition is not None and partition.granted_at == job.granted_at:
             partition.extend(job.member_id, _offsets(job), self._until_s(now_s))
+
+    def begin(self, job: Job) -> None:
+        """Note that a member begins to work on these records."""
+        partition = self._partitions.get(job.place)
+        if partition is not None and partition.granted_at == job.granted_at:
+            partition.begin(job.member_id, _offsets(job))
 
     # The log.
 
@@ -171,9 +181,9 @@ class Dispatcher:
                 yield job
 
     def overdue(self, now_s: float) -> Iterator[Job]:
-        """Yield the records whose member is gone, or has had them for too long. They are to be settled."""
+        """Yield the records that have killed their member, or timed out. They are to be settled."""
         for place, partition in self._partitions.items():
-            for offset in partition.overdue(self.group.members.keys(), now_s):
+            for offset in partition.overdue(self.group.members.keys(), self._wants.keys(), now_s):
                 attempt = partition.attempt(offset)
                 yield self.take_over(place, Range(offset, 1, attempt), now_s)
 
@@ -223,7 +233,12 @@ class Dispatcher:
         for place in places:
             partition, topic = self._partitions[place], self._topics.with_id(place[0])
             assert topic is not None, f"topic {place[0]} is in group {self.group.name}"
-            records = partition.give(member_id, most, self._end(place), self._until_s(now_s))
+            isolated = partition.has_isolated and not any(
+                member_id in each.isolating for each in self._partitions.values()
+            )
+            records = partition.give(
+                member_id, most, self._end(place), self._until_s(now_s), isolated=isolated
+            )
             if records is not None:
                 ready[place] -= records.count
                 if ready[place] <= 0:

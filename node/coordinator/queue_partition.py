@@ -25,6 +25,7 @@ class Range:
     first: int
     count: int
     attempt: int
+    is_suspect: bool = False  # see QueuePartition
 
 
 class InHand(NamedTuple):
@@ -33,6 +34,7 @@ class InHand(NamedTuple):
     member_id: int  # 0: the leader itself, which settles it
     attempt: int
     until_s: float
+    is_begun: bool = False  # known of suspects only
 
 
 class QueuePartition:
@@ -46,8 +48,13 @@ class QueuePartition:
         ready    that time has come, or a member has given it back
         new      this leader has not looked at it: from `next_offset` on, but for those `_apart`
 
-    A record that was lost together with its member is given out alone, and one of them to a member at a time:
-    so the others that were lost with it do not count as failed again.
+    When a member is lost, one of its records may have killed it; most were only prefetched. So a loss counts
+    as a failed attempt only once it points to one record:
+
+        the record was       when it is lost it becomes
+        ordinary             a suspect: given out as before, but members announce when they begin with it
+        a suspect, begun     isolated: a member has one such record at a time, beside others
+        isolated, begun      failed
     """
 
     def __init__(self, ownership: Ownership, partition: int, loads: Counter[int], now_s: float) -> None:
@@ -62,7 +69,8 @@ class QueuePartition:
         self._waiting: list[tuple[float, int]] = []  # by time; those count that are in `_due`
         self._due: dict[int, float] = {}
         self._apart: list[int] = []
-        self._lost: set[int] = set()  # together with their member
+        self._suspects: set[int] = set()
+        self._isolated: set[int] = set()  # of them
         for offset, failure in self._settled.failed.items():
             self._wait(offset, now_s + failure.delay_ms / 1000)
             heapq.heappush(self._apart, offset)
@@ -106,6 +114,16 @@ class QueuePartition:
         held = self.in_hand.get(offset)
         return held is not None and held.member_id == member_id
 
+    @property
+    def isolating(self) -> set[int]:
+        """The members that have an isolated record."""
+        return {self.in_hand[offset].member_id for offset in self._isolated if offset in self.in_hand}
+
+    @property
+    def has_isolated(self) -> bool:
+        """Are any records isolated?"""
+        return bool(self._isolated)
+
     def ready(self, end: int, now_s: float) -> int:
         """Return about how many records can be given out; `end`: of the partition."""
         while self._waiting and self._waiting[0][0] <= now_s:
@@ -127,12 +145,15 @@ class QueuePartition:
 
     # Coming and going.
 
-    def give(self, member_id: int, most: int, end: int, until_s: float) -> Range | None:
-        """Give records to a member: at most so many, below `end`; None: there are none for it."""
+    def give(self, member_id: int, most: int, end: int, until_s: float, *, isolated: bool) -> Range | None:
+        """Give records to a member: at most so many, below `end`; None: there are none for it.
+
+        `isolated`: it may get an isolated one.
+        """
         most = min(most, MAX_IN_HAND - len(self.in_hand))
         if most <= 0:
             return None
-        found = self._take_ready(member_id, most) or self._take_new(most, end)
+        found = self._take_ready(most, isolated=isolated) or self._take_new(most, end)
         if found is not None:
             offsets = range(found.first, found.first + found.count)
             assert self.in_hand.keys().isdisjoint(offsets), f"{found} is given out twice"
@@ -156,7 +177,7 @@ class QueuePartition:
             is_its_own = known is not None and known.member_id == member_id
             is_free = known is None and self.next_offset <= offset < end and self._is_open(offset)
             if is_its_own or (is_free and len(self.in_hand) < MAX_IN_HAND):
-                self.take(member_id, one, until_s)
+                self._hold(offset, InHand(member_id, one.attempt, until_s, bool(known and known.is_begun)))
                 if offset >= self.next_offset:
                     heapq.heappush(self._apart, offset)
             else:
@@ -177,18 +198,27 @@ class QueuePartition:
             if held is not None and held.member_id == member_id:
                 self.in_hand[offset] = held._replace(until_s=until_s)
 
-    def overdue(self, members: Collection[int], now_s: float) -> list[int]:
-        """Return the records whose member is gone, or has had them for too long."""
+    def begin(self, member_id: int, offsets: Iterable[int]) -> None:
+        """Note that a member begins to work on these records."""
+        for offset in offsets:
+            if self.has(member_id, offset):
+                self.in_hand[offset] = self.in_hand[offset]._replace(is_begun=True)
+
+    def overdue(self, members: Collection[int], connected: Collection[int], now_s: float) -> list[int]:
+        """Return the records that have failed by a timeout or a lost member. Take back the other lost ones."""
         late = []
         for offset, held in list(self.in_hand.items()):
-            is_lost = held.member_id != 0 and held.member_id not in members
-            if not is_lost and held.until_s > now_s:
+            if held.until_s > now_s and (held.member_id == 0 or held.member_id in members):
                 continue
-            if self._is_open(offset):
-                late.append(offset)
-                self._lost.update([offset] * is_lost)
-            else:  # retention was faster
+            is_lost = held.member_id != 0 and held.member_id not in connected
+            if not self._is_open(offset):  # retention was faster
                 self._let_go(offset)
+            elif is_lost and not (held.is_begun and offset in self._isolated):
+                self._suspects.add(offset)
+                self._isolated.update([offset] * held.is_begun)
+                self.give_back(held.member_id, [offset])
+            else:
+                late.append(offset)
         return late
 
     def drop_deleted(self) -> None:
@@ -196,6 +226,7 @@ class QueuePartition:
         start = self._offset
         for offset in [offset for offset in self.in_hand if offset < start]:
             self._let_go(offset)
+        self._clear(0, start)
 
     def withdraw(self, end: int) -> list[Run]:
         """Give out nothing below this offset any more. Return the records there that no one has."""
@@ -215,8 +246,7 @@ class QueuePartition:
         for first, end in runs_of(settle.first, settle.runs):
             for offset in _among(first, end, self.in_hand):
                 self._let_go(offset)
-            if self._lost:
-                self._lost.difference_update(_among(first, end, self._lost))
+            self._clear(first, end)
         for each in settle.failed:
             failure, held = self._settled.failed.get(each.offset), self.in_hand.get(each.offset)
             if failure is None or failure.attempts != each.attempts:
@@ -241,6 +271,12 @@ class QueuePartition:
         for offset in list(self.in_hand):
             self._let_go(offset)
 
+    def _clear(self, first: int, end: int) -> None:
+        """Suspect these records no more."""
+        if self._suspects:
+            self._suspects.difference_update(_among(first, end, self._suspects))
+            self._isolated.difference_update(_among(first, end, self._isolated))
+
     def _hold(self, offset: int, held: InHand) -> None:
         self._let_go(offset)
         self.in_hand[offset] = held
@@ -262,30 +298,31 @@ class QueuePartition:
     def _is_open(self, offset: int) -> bool:
         return offset >= self._offset and not self._settled.is_done(offset)
 
-    def _take_ready(self, member_id: int, most: int) -> Range | None:
-        """Take records that were given out before."""
-        while self._ready and (self._ready[0] in self.in_hand or not self._is_open(self._ready[0])):
-            heapq.heappop(self._ready)
-        if not self._ready:
-            return None
-        first = self._ready[0]
-        attempt = self.attempt(first)
-        if first in self._lost:
-            if any(held.member_id == member_id and each in self._lost for each, held in self.in_hand.items()):
-                return None
-            most = 1
-        end = first
-        while self._ready and self._ready[0] == end and end < first + most:
-            if end > first and not self._goes_along(end, attempt):
-                break
-            heapq.heappop(self._ready)
-            end += 1
-        return Range(first, end - first, attempt)
+    def _take_ready(self, most: int, *, isolated: bool) -> Range | None:
+        """Take records that were given out before; `isolated`: it may be an isolated one."""
+        found, passed = None, []
+        while self._ready and found is None:
+            first = heapq.heappop(self._ready)
+            if first in self.in_hand or not self._is_open(first):
+                continue
+            if first in self._isolated and not isolated:
+                passed.append(first)
+                continue
+            end = first + 1
+            while self._ready and self._ready[0] == end < first + most and self._goes_along(end, first):
+                heapq.heappop(self._ready)
+                end += 1
+            found = Range(first, end - first, self.attempt(first), first in self._suspects)
+        for offset in passed:
+            heapq.heappush(self._ready, offset)
+        return found
 
-    def _goes_along(self, offset: int, attempt: int) -> bool:
-        """Can a record that is ready be given out together with the one before it?"""
-        is_free = offset not in self._lost and offset not in self.in_hand and self._is_open(offset)
-        return is_free and self.attempt(offset) == attempt
+    def _goes_along(self, offset: int, first: int) -> bool:
+        """Can a record that is ready be given out in the range that begins with `first`?"""
+        is_free = offset not in self.in_hand and self._is_open(offset)
+        is_alike = (offset in self._suspects) == (first in self._suspects)
+        is_shared = self._isolated.isdisjoint((first, offset))
+        return is_free and is_alike and is_shared and self.attempt(offset) == self.attempt(first)
 
     def _take_new(self, most: int, end: int) -> Range | None:
         settled = self._settled

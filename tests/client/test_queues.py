@@ -27,7 +27,9 @@ from quorumlog.client import (
     WrongType,
 )
 from quorumlog.client.consumer.group import membership
+from quorumlog.client.queue.jobs import QueueJobs
 from quorumlog.embedded.log import AsyncEmbeddedLog
+from quorumlog.node.coordinator import coordinator
 from quorumlog.node.service.queue import keeper
 from tests.support.waiting import UNIT_S, eventually
 
@@ -145,25 +147,30 @@ async def test_what_is_not_settled_goes_to_others_at_once(log: AsyncEmbeddedLog)
 
 
 @pytest.mark.integration
-async def test_jobs_of_a_consumer_that_is_gone_count_as_failed(
-    log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("announces", [True, False], ids=["current", "released"])
+async def test_only_the_job_that_kills_its_workers_becomes_a_dead_letter(
+    log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch, announces: bool
 ) -> None:
-    dying = log.queue("jobs", concurrency=2, session_timeout_ms=1_000, **IDLE)
-    lost = await anext(dying)
-    member = dying._membership
-    assert member is not None
-    monkeypatch.setattr(membership.Membership, "_leave", lambda self: asyncio.sleep(0))
-    await dying.close()  # its stream ends, as if the process had died
-    monkeypatch.undo()
-    seen = {}
-    async with log.queue("jobs", group="mail", idle_ms=int(8_000 * UNIT_S)) as queue:
-        async for job in queue:
-            seen[job.record[:3]] = job.attempt
-            await job.ack()
-            if len(seen) == 40:
-                break
-    assert seen[lost.record[:3]] == 2
-    assert Counter(seen.values()) == {1: 36, 2: 4}, "it had four jobs"
+    monkeypatch.setattr(coordinator, "GONE_S", 0.05)
+    monkeypatch.setattr(membership.Membership, "_leave", lambda self: asyncio.sleep(0))  # as if it had died
+    if not announces:
+        say_held = QueueJobs.say_held
+        monkeypatch.setattr(QueueJobs, "announce", lambda self, job: asyncio.sleep(0))
+        monkeypatch.setattr(
+            QueueJobs, "say_held", lambda self, join: (say_held(self, join), join.ClearField("announces"))
+        )
+    attempts, deaths = {}, 0
+    async with asyncio.timeout(30 * UNIT_S):
+        while not attempts or (await log.describe_group("mail")).lag:
+            async with log.queue("jobs", concurrency=4, max_attempts=1, dead_letters="dead", **IDLE) as queue:
+                async for job in queue:
+                    if job.value == b"6":
+                        deaths += 1
+                        break
+                    attempts[job.value] = job.attempt
+                    await job.ack()
+    assert await values(log, "dead") == [b"6"]
+    assert (Counter(attempts.values()), deaths) == ({1: 39}, 3)
 
 
 async def test_each_job_has_its_results_once(log: AsyncEmbeddedLog) -> None:

@@ -132,20 +132,38 @@ def test_a_failed_record_waits_for_its_time(side: Side) -> None:
     assert 1 in side.dispatcher.partitions[PLACE].in_hand, "that came late: the second attempt is under way"
 
 
-def test_records_that_were_lost_come_one_at_a_time(side: Side) -> None:
-    lost = side.join("a", 3)
+def lose(side: Side, member: int, *begun: int) -> list[int]:
+    """Have a member die while it works on some records; return those that have failed by that."""
+    for offset in begun:
+        side.dispatcher.begin(Job(member, PLACE, side.group.topics[1].granted_at[0], Range(offset, 1, 1)))
+    side.leave(member)
+    return [job.records.first for job in side.dispatcher.overdue(side.now_s)]
+
+
+def test_a_loss_counts_only_against_the_record_that_it_points_to(side: Side) -> None:
+    member = side.join("a", 4)
     side.given()
-    side.leave(lost)
-    overdue = list(side.dispatcher.overdue(side.now_s))
-    assert [job.records for job in overdue] == [Range(0, 1, 1), Range(1, 1, 1), Range(2, 1, 1)]
-    assert list(side.dispatcher.overdue(side.now_s)) == [], "the leader settles them now"
-    assert [job.records.first for job in side.dispatcher.overdue(side.now_s + 6)] == [0, 1, 2]
-    for offset in range(3):
-        side.fail(offset, delay_ms=0)
-    member = side.join("b", 4)
-    assert side.given() == {member: [(0, 1, 2), (3, 3, 1)]}
-    side.settle(0, 1)
-    assert side.given() == {member: [(1, 1, 2)]}
+    assert lose(side, member) == []
+    member = side.join("b", 5)
+    assert side.given() == {member: [(0, 4, 1), (4, 1, 1)]}, "all come back together"
+    assert lose(side, member, 0, 1) == []
+    member = side.join("c", 5)
+    assert side.given() == {member: [(0, 1, 1), (2, 3, 1), (5, 1, 1)]}, "one at a time of those that ran"
+    assert lose(side, member) == [], "it was only prefetched"
+    member = side.join("d", 1)
+    assert side.given() == {member: [(0, 1, 1)]}
+    assert lose(side, member, 0) == [0]
+    assert list(side.dispatcher.overdue(side.now_s)) == [], "the leader settles it now"
+    assert [job.records.first for job in side.dispatcher.overdue(side.now_s + 6)] == [0]
+
+
+def test_records_of_a_disconnected_member_do_not_fail_by_a_timeout(side: Side) -> None:
+    member = side.join("a", 2)
+    side.given()
+    side.dispatcher.disconnected(member)
+    assert list(side.dispatcher.overdue(side.now_s + 601)) == []
+    other = side.join("b", 2)
+    assert side.given() == {other: [(0, 2, 1)]}
 
 
 def test_who_has_a_record_for_too_long_loses_it(side: Side) -> None:

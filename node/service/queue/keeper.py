@@ -94,7 +94,7 @@ class QueueKeeper:
             del self._members[member.member_id]
             dispatcher = self._dispatchers.get(member.group_id)
             if dispatcher is not None:
-                dispatcher.want(member.member_id, 0)
+                dispatcher.disconnected(member.member_id)
 
     def is_attached(self, member: QueueMember) -> bool:
         """Is this the newest stream of its member? What comes on an older one is late."""

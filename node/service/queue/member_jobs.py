@@ -53,6 +53,7 @@ class MemberJobs:
         self._caller = caller
         self._held = self._jobs(join.jobs)
         self._wanted = join.want
+        self._announces = join.announces
         self._wake = wake
         self._news: list[service_pb2.GroupMessage] = []
         self._settling: set[asyncio.Task[None]] = set()
@@ -67,6 +68,9 @@ class MemberJobs:
 
     def give(self, jobs: Iterable[Job]) -> None:
         """See QueueMember."""
+        jobs = list(jobs)
+        if not self._announces:
+            self._begin(job for job in jobs if job.records.is_suspect)
         group = self._machine.groups.find(self.group_id)
         timeout_ms = group.settings.handler_timeout_ms if isinstance(group, Group) else 0
         given = pb.JobsGiven(
@@ -135,6 +139,12 @@ class MemberJobs:
 
     # Internal.
 
+    def _begin(self, jobs: Iterable[Job]) -> None:
+        found = self._keeper.dispatcher(self.group_id)
+        if found is not None:
+            for job in jobs:
+                found[0].begin(job)
+
     async def _settle(self, settle: service_pb2.MemberSettle) -> None:
         answer = pb.MemberSettled(number=settle.number)
         results = await asyncio.gather(*map(self._settle_in, settle.jobs), return_exceptions=True)
@@ -152,6 +162,9 @@ class MemberJobs:
         where = Where(self.group_id, (jobs.topic_id, jobs.partition), jobs.granted_at)
         runs = list(runs_of(jobs.first, jobs.runs))
         self._check_offsets(jobs, [*runs, *((each.offset, each.offset + 1) for each in jobs.failed)])
+        self._begin(
+            Job(self.member_id, where.place, where.granted_at, Range(each, 1, 0)) for each in jobs.begun
+        )
         work = []
         expired = [(each.offset, each.offset + 1) for each in jobs.failed if each.expired]
         if expired:
@@ -205,6 +218,7 @@ class MemberJobs:
                 first=job.records.first,
                 count=job.records.count,
                 attempt=job.records.attempt,
+                suspect=job.records.is_suspect,
             )
             for job in jobs
         ]
