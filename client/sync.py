@@ -772,10 +772,16 @@ class Queue(Surface, Generic[K, V]):
         self._thread.end(self._queue.__aexit__(kind, error, trace))
 
     def __iter__(self) -> Queue[K, V]:
+        self._queue._check_open()
         return self
 
     def __next__(self) -> Job[K, V]:
-        job = self.next_job()
+        try:
+            job = self.next_job()
+        except QuorumlogError as error:
+            if self._queue._ends_iteration(error):
+                raise StopIteration from None
+            raise
         if job is None:
             raise StopIteration
         return job
@@ -790,9 +796,13 @@ class Queue(Surface, Generic[K, V]):
 
         A job is acknowledged when its handler returns, and has failed if it raises, unless the handler has
         said something else. What it awaits runs on the event loop; a plain function runs in a thread.
+        At the handler timeout a coroutine is cancelled, and a thread is left running. If a handler calls
+        sys.exit(), its job fails, the queue is closed, and this call raises the SystemExit.
         """
         function("handler", handler)
-        self._thread.run(self._queue.run(lambda job: handler(Job(self._thread, job, self))))
+        ending = self._thread.run(self._queue._run(lambda job: handler(Job(self._thread, job, self))))
+        if ending is not None:
+            raise ending
 
     def send(
         self,
@@ -815,6 +825,8 @@ class Queue(Surface, Generic[K, V]):
         """Wait until the handlers of run() have ended and all outcomes are committed, and leave.
 
         Others get what is not settled at once. A handler may call it too: run() ends after that job.
+        A loop over the queue ends. Inside a `with` block, jobs that the program has taken stay its own until
+        the block ends, so that it can still acknowledge them.
         """
         self._thread.end(self._queue.close())
 

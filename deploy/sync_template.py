@@ -334,10 +334,16 @@ class Queue(Surface, Generic[K, V]):
         self._thread.end(self._queue.__aexit__(kind, error, trace))
 
     def __iter__(self) -> Queue[K, V]:
+        self._queue._check_open()
         return self
 
     def __next__(self) -> Job[K, V]:
-        job = self.next_job()
+        try:
+            job = self.next_job()
+        except QuorumlogError as error:
+            if self._queue._ends_iteration(error):
+                raise StopIteration from None
+            raise
         if job is None:
             raise StopIteration
         return job
@@ -348,7 +354,9 @@ class Queue(Surface, Generic[K, V]):
 
     def run(self):
         function("handler", handler)
-        self._thread.run(self._queue.run(lambda job: handler(Job(self._thread, job, self))))
+        ending = self._thread.run(self._queue._run(lambda job: handler(Job(self._thread, job, self))))
+        if ending is not None:
+            raise ending
 
     def close(self):
         self._thread.end(self._queue.close())

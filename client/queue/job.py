@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol
 
 from quorumlog.client.base import errors
@@ -23,6 +24,13 @@ class Jobs(Protocol):
     @property
     def group_id(self) -> int:
         """Of its queue."""
+
+    @property
+    def timeout_s(self) -> float:
+        """The handler timeout of its queue."""
+
+    def time_out(self, job: AsyncJob[Any, Any]) -> None:
+        """Have the leader told that a handler has taken too long."""
 
     async def settle(self, job: AsyncJob[Any, Any], failed: Failed | None) -> bool:
         """Tell the leader what has become of a job."""
@@ -60,6 +68,7 @@ class AsyncJob(Surface, Generic[K, V]):
         self._place = place
         self._jobs = jobs
         self._is_settled = False
+        self._since_s = 0.0  # when the user got it, or extended it
 
     def __repr__(self) -> str:
         record = self.record
@@ -128,6 +137,7 @@ class AsyncJob(Surface, Generic[K, V]):
     async def extend(self) -> None:
         """Begin the job's time again: a handler has 10 minutes, unless the queue's settings differ."""
         self._check()
+        self._since_s = time.monotonic()
         await self._jobs.extend([self])
 
     async def _settle(self, failed: Failed | None) -> bool:
@@ -138,6 +148,15 @@ class AsyncJob(Surface, Generic[K, V]):
     @property
     def _group_id(self) -> int:
         return self._jobs.group_id
+
+    @property
+    def _left_s(self) -> float:
+        """Until the handler timeout is over; negative after that."""
+        return self._since_s + self._jobs.timeout_s - time.monotonic()
+
+    def _time_out(self) -> None:
+        """Fail this attempt. The job may still be settled: what is done late is done."""
+        self._jobs.time_out(self)
 
     def _done(self) -> None:
         """A transaction has acknowledged it."""

@@ -72,7 +72,7 @@ class QueueJobs:
         self._stream = stream
         self._held: dict[_Key, _Held] = {}
         self._ready: deque[_AnyJob] = deque()
-        self._timeout_s = float("inf")
+        self.timeout_s = float("inf")  # see Jobs
         self._settled = 0  # since the window was changed
         self._asked = least  # the window that the leader knows
 
@@ -93,7 +93,7 @@ class QueueJobs:
                 self._asked = self._window
                 await self._stream.say(pb.MemberMessage(want=pb.MemberWant(records=self._window)))
             held = self._held_of(self._ready[0]) if self._ready else None
-            if held is not None and time.monotonic() - held.since_s > _STALE_S:
+            if held is not None and time.monotonic() - held.since_s > min(_STALE_S, self.timeout_s / 10):
                 await self.extend(self._ready)
 
     @property
@@ -114,7 +114,8 @@ class QueueJobs:
                 self._give_up(job._place, job.record.offset, Failed(job.attempt, None, "", expired=True))
             else:
                 held.is_taken = True
-                self._narrow(time.monotonic() - held.came_s)
+                job._since_s = time.monotonic()
+                self._narrow(job._since_s - held.came_s)
                 return job
         if self._settled >= self._window:  # the user works faster than records come
             self._set_window(min(2 * self._window, WINDOW_MAX))
@@ -155,6 +156,19 @@ class QueueJobs:
         told = self.outcomes.add(job._place, job.record.offset)
         told.add_done_callback(lambda _: self.forget(job))
 
+    def time_out(self, job: _AnyJob) -> None:
+        """See Jobs."""
+        held = self._held_of(job)
+        if held is not None and held.attempt == job.attempt:  # else the leader was faster
+            reason = f"the handler has not returned within {self.timeout_s:g} s"
+            self._give_up(job._place, job.record.offset, Failed(job.attempt, None, reason))
+
+    async def wind_down(self) -> None:
+        """Ask for no more records, and give back those that the user does not have."""
+        self._least = self._window = 0
+        await self.prepare()
+        await self._return([key for key, held in self._held.items() if not held.is_taken])
+
     def forget(self, job: _AnyJob) -> None:
         """The job is done, as everyone knows."""
         self._held.pop((job._place, job.record.offset), None)
@@ -191,7 +205,7 @@ class QueueJobs:
         """See Holdings."""
         kind = message.WhichOneof("message")
         if kind == "jobs":
-            self._timeout_s = message.jobs.timeout_ms / 1000
+            self.timeout_s = message.jobs.timeout_ms / 1000
             now_s = time.monotonic()
             for given in message.jobs.ranges:
                 place = JobPlace(given.topic_id, given.partition, given.granted_at)
@@ -207,7 +221,7 @@ class QueueJobs:
 
     async def beat(self) -> None:
         """See Holdings: one job that takes long holds up no others."""
-        late_s = time.monotonic() - min(_KEEP_S, self._timeout_s / 3)
+        late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
         late = [job for job in self._ready if (held := self._held_of(job)) and held.came_s < late_s]
         if late:
             self._set_window(len(self.with_user))  # until the user comes for the next one
@@ -286,7 +300,7 @@ class QueueJobs:
         self._ready.append(AsyncJob(as_sent(read), attempt, place, self))
 
     def _give_up(self, place: JobPlace, offset: int, failed: Failed) -> None:
-        """Settle a record that the user does not get."""
+        """Settle a record that the user does not."""
         self.outcomes.add(place, offset, failed)
         self._held.pop((place, offset), None)
 

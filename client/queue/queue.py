@@ -61,9 +61,12 @@ class AsyncQueue(Surface, Generic[K, V]):
         self._membership: Membership[QueueJobs] | None = None
         self._sender = JobSender(connection, options, producer)
         self._tracing = connection.tracing
-        self._workers = Workers(self._next_job, options.concurrency, self._process)
+        self._workers = Workers(self._next_job, self.close, options.concurrency, self._process)
         self._is_closed = False
+        self._is_close_called = False
+        self._is_in_block = False
         self._starting = asyncio.Lock()
+        self._ending = asyncio.Lock()
 
     def __repr__(self) -> str:
         state = "closed" if self._is_closed else "open" if self._membership is not None else "not begun"
@@ -71,6 +74,7 @@ class AsyncQueue(Surface, Generic[K, V]):
 
     async def __aenter__(self) -> AsyncQueue[K, V]:
         await self._started()
+        self._is_in_block = True
         return self
 
     async def __aexit__(
@@ -84,12 +88,15 @@ class AsyncQueue(Surface, Generic[K, V]):
         await self._end()
 
     def __aiter__(self) -> AsyncQueue[K, V]:
+        self._check_open()
         return self
 
     async def __anext__(self) -> AsyncJob[K, V]:
         try:
             job = await self.next_job()
         except QuorumlogError as error:
+            if self._ends_iteration(error):
+                raise StopAsyncIteration from None
             shorten(error)
             raise
         if job is None:
@@ -131,14 +138,12 @@ class AsyncQueue(Surface, Generic[K, V]):
 
         A job is acknowledged when its handler returns, and has failed if it raises, unless the handler has
         said something else. What it awaits runs on the event loop; a plain function runs in a thread.
+        At the handler timeout a coroutine is cancelled, and a thread is left running. If a handler calls
+        sys.exit(), its job fails, the queue is closed, and this call raises the SystemExit.
         """
-        function("handler", handler)
-        self._check_open()
-        try:
-            await self._workers.run(handler)
-        finally:
-            if self._is_closed:  # by a handler, or while they ran
-                await self._end()
+        ending = await self._run(handler)
+        if ending is not None:
+            raise ending
 
     async def send(
         self,
@@ -161,13 +166,33 @@ class AsyncQueue(Surface, Generic[K, V]):
         """Wait until the handlers of run() have ended and all outcomes are committed, and leave.
 
         Others get what is not settled at once. A handler may call it too: run() ends after that job.
+        A loop over the queue ends. Inside a `with` block, jobs that the program has taken stay its own until
+        the block ends, so that it can still acknowledge them.
         """
-        self._is_closed = True
+        self._is_closed = self._is_close_called = True
         self._changed.set()
-        if await self._workers.stop():
+        if not await self._workers.stop():
+            return
+        if self._is_in_block and self._membership is not None and self._membership.holdings.with_user:
+            await self._membership.holdings.wind_down()
+        else:
             await self._end()
 
     # Internal.
+
+    async def _run(self, handler: Callable[[AsyncJob[K, V]], Any]) -> BaseException | None:
+        """As run(), but return a SystemExit: raised on a loop that clients share, it would end that loop."""
+        function("handler", handler)
+        self._check_open()
+        try:
+            return await self._workers.run(handler)
+        finally:
+            if self._is_closed:  # by a handler, or while they ran
+                await self._end()
+
+    def _ends_iteration(self, error: QuorumlogError) -> bool:
+        """Is this error only the result of close()?"""
+        return self._is_close_called and isinstance(error, errors.ClientClosed)
 
     @property
     def _process(self) -> Process | None:
@@ -179,11 +204,12 @@ class AsyncQueue(Surface, Generic[K, V]):
 
     async def _end(self) -> None:
         """Leave, whatever is under way."""
-        self._is_closed = True
+        self._is_closed, self._is_in_block = True, False
         self._changed.set()
         self._connection.consumers.discard(self)
         if self._membership is not None:
-            await self._membership.close()
+            async with self._ending:  # a second caller must not close the client before the first has left
+                await self._membership.close()
 
     async def _started(self) -> Membership[QueueJobs]:
         async with self._starting:

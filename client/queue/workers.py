@@ -1,4 +1,9 @@
-"""Workers: call a handler for the jobs of a queue, several at a time."""
+"""Workers: call a handler for the jobs of a queue, several at a time.
+
+A slot is a task that does one job after the other. When a handler exceeds the handler timeout, its attempt
+fails and a new slot takes over. A coroutine is cancelled. A thread cannot be: if it ever returns, its job is
+still acknowledged.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +12,13 @@ import contextvars
 import inspect
 import logging
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Executor, ThreadPoolExecutor
-from functools import partial
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError
 from quorumlog.client.connection.link import being_cancelled
 from quorumlog.client.queue.job import AsyncJob
+from quorumlog.client.queue.threads import HandlerThread
 
 if TYPE_CHECKING:
     from quorumlog.client.tracing.process_span import ProcessSpan
@@ -24,7 +29,24 @@ _AnyJob: TypeAlias = AsyncJob[Any, Any]
 _Handler: TypeAlias = Callable[[_AnyJob], Any]
 Process: TypeAlias = "Callable[[_AnyJob], ProcessSpan]"
 
+_LOOK_S: Final = 0.25  # for handlers that are overdue: a timer for each job would cost throughput
+_CLEAN_UP_S: Final = 5.0  # for cancelled handlers, when run() ends
+HUNG_MAX: Final = 1_000  # handlers that are left behind; each may hold a thread
+
 _works_for: Final = contextvars.ContextVar[object]("quorumlog_works_for", default=None)
+
+
+@dataclass(slots=True, eq=False)
+class _Slot:
+    """What one task does."""
+
+    thread: HandlerThread = field(default_factory=HandlerThread)
+    job: _AnyJob | None = None  # from the call of its handler until it is settled
+    is_in_thread: bool = False
+    is_replaced: bool = False
+
+
+_Slots: TypeAlias = dict[asyncio.Task[None], _Slot]
 
 
 class Workers:
@@ -33,97 +55,138 @@ class Workers:
     def __init__(
         self,
         next_job: Callable[[], Awaitable[_AnyJob | None]],
+        close: Callable[[], Awaitable[None]],
         count: int,
         process: Process | None = None,
     ) -> None:
-        """`next_job` returns None when nothing has come for long. `process` makes the span of a job."""
+        """`next_job` returns None when nothing has come for long. `close`: the queue's.
+
+        `process` makes the span of a job.
+        """
         self._next_job = next_job
+        self._close = close
         self._count = count
         self._process = process
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._busy = 0  # of them
-        self._stopping = asyncio.Event()
+        self._runs: dict[asyncio.Future[None], _Slots] = {}  # by their ends
+        self._is_stopping = False
+        self._exit: BaseException | None = None
 
-    async def run(self, handler: _Handler) -> None:
-        """Work until nothing comes while no handler runs, or until stop(). Raises what `next_job` raises."""
-        threads = ThreadPoolExecutor(self._count, "quorumlog-handler")
+    async def run(self, handler: _Handler) -> BaseException | None:
+        """Work until nothing comes while no handler runs, or until stop(). Raises what `next_job` raises.
+
+        Return what a handler has raised to end the program, such as SystemExit.
+        """
+        ended = asyncio.get_running_loop().create_future()
+        slots = self._runs[ended] = dict(self._new_slot(handler) for _ in range(self._count))
+        replaced: _Slots = {}
         try:
-            async with asyncio.TaskGroup() as tasks:
-                for _ in range(self._count):
-                    task = tasks.create_task(self._work(handler, threads))
-                    self._tasks.add(task)
-                    task.add_done_callback(self._tasks.discard)
-        except BaseExceptionGroup as failed:  # the others were cancelled
-            raise failed.exceptions[0] from None
+            while slots:
+                done, _ = await asyncio.wait(slots, timeout=_LOOK_S, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    del slots[task]
+                    task.result()
+                self._replace_overdue(handler, slots, replaced)
         finally:
-            threads.shutdown(wait=False, cancel_futures=True)
+            try:
+                await _cancel(slots, replaced)
+            finally:
+                del self._runs[ended]
+                ended.set_result(None)
+        return self._exit
 
     async def stop(self) -> bool:
         """Begin no more jobs. Return True when the last handler has ended; False, at once, to a handler."""
-        self._stopping.set()
+        self._is_stopping = True
         if _works_for.get() is self:
             return False
-        if self._tasks:
-            await asyncio.wait(self._tasks)
+        if self._runs:
+            await asyncio.wait(self._runs)
         return True
 
-    async def _work(self, handler: _Handler, threads: Executor) -> None:
+    def _new_slot(self, handler: _Handler) -> tuple[asyncio.Task[None], _Slot]:
+        slot = _Slot()
+        return asyncio.create_task(self._work(handler, slot)), slot
+
+    def _replace_overdue(self, handler: _Handler, slots: _Slots, replaced: _Slots) -> None:
+        """Fail the jobs whose time is up, and move their slots to `replaced`. Raises QuorumlogError."""
+        for task, slot in list(slots.items()):
+            if slot.job is None or slot.job.is_settled or slot.job._left_s > 0:
+                continue
+            fate = "its thread is left running" if slot.is_in_thread else "it is cancelled"
+            log.warning("%r failed: the handler timeout is over, and %s", slot.job, fate)
+            slot.job._time_out()
+            slot.is_replaced = True
+            if not slot.is_in_thread:
+                task.cancel()
+            replaced[task] = slots.pop(task)
+            task.add_done_callback(replaced.pop)
+            slots.update([self._new_slot(handler)])
+        if len(replaced) > HUNG_MAX:
+            raise QuorumlogError(
+                f"more than {HUNG_MAX} handlers hang beyond their timeout: restart the process"
+            )
+
+    async def _work(self, handler: _Handler, slot: _Slot) -> None:
         _works_for.set(self)
-        while not self._stopping.is_set():
-            try:
-                job = await self._next_job()
-            except ClientClosed:
-                if self._stopping.is_set():
-                    return
-                raise
-            if job is not None:
-                self._busy += 1
-                try:
-                    if self._process is None:
-                        await _do(handler, job, threads)
-                    else:
-                        with (span := self._process(job)).ending():
-                            span.fail(await _do(handler, job, threads))
-                finally:
-                    self._busy -= 1
-            elif not self._busy:
-                return
-
-
-async def _do(handler: _Handler, job: _AnyJob, threads: Executor) -> BaseException | None:
-    """Call the handler, and settle the job unless it has. Return what the handler has raised."""
-    settle: Callable[[], Awaitable[bool]] = job.ack
-    raised: BaseException | None = None
-    try:
-        await _call(handler, job, threads)
-    except (Exception, SystemExit, asyncio.CancelledError) as error:
-        if being_cancelled():
-            raise
-        log.warning("%r failed: %r", job, error)
-        settle, raised = partial(job.nack, reason=repr(error)), error
-    if not job.is_settled:
         try:
-            await settle()
-        except QuorumlogError as error:  # the next jobs may fare better
-            log.warning("%r may come again: %s", job, error)
+            while not self._is_stopping and not slot.is_replaced:
+                job = slot.job = await self._next_job()
+                if job is None:
+                    if not any(each.job for slots in self._runs.values() for each in slots.values()):
+                        return
+                elif self._process is None:
+                    await self._do(handler, job, slot)
+                else:
+                    with (span := self._process(job)).ending():
+                        span.fail(await self._do(handler, job, slot))
+                slot.job = None
+        except ClientClosed:
+            if not self._is_stopping:
+                raise
+        finally:
+            slot.thread.stop(slot.job._left_s if slot.job is not None and slot.is_in_thread else 0.0)
+
+    async def _do(self, handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException | None:
+        """Call the handler, and settle the job unless it has. Return what the handler has raised."""
+        raised = await _call(handler, job, slot)
+        if being_cancelled() and (raised is not None or slot.is_replaced):
+            raise asyncio.CancelledError
+        if raised is not None:
+            log.warning("%r failed: %r", job, raised)
+            if not isinstance(raised, Exception | asyncio.CancelledError):
+                self._exit = self._exit or raised
+                await self._close()
+        if not job.is_settled:
+            try:
+                await (job.ack() if raised is None else job.nack(reason=repr(raised)))
+            except QuorumlogError as error:  # the next jobs may fare better
+                log.warning("%r may come again: %s", job, error)
+        return raised
+
+
+async def _call(handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException | None:
+    """Call the handler, and return what it has raised."""
+    try:
+        if inspect.iscoroutinefunction(handler):
+            await handler(job)
+            return None
+        slot.is_in_thread = True
+        result, raised = await slot.thread.call(handler, job)
+        slot.is_in_thread = False
+        if inspect.isawaitable(result):  # a partial, or an object that can be called
+            await result
+    except GeneratorExit:  # this coroutine is being destroyed
+        raise
+    except BaseException as error:
+        return error
     return raised
 
 
-async def _call(handler: _Handler, job: _AnyJob, threads: Executor) -> None:
-    if inspect.iscoroutinefunction(handler):
-        await handler(job)
-        return
-    context = contextvars.copy_context()
-    result = await asyncio.get_running_loop().run_in_executor(
-        threads, context.run, _without_exit, handler, job
-    )
-    if inspect.isawaitable(result):  # a partial, or an object that can be called
-        await result
-
-
-def _without_exit(handler: _Handler, job: _AnyJob) -> Any:
-    """Call the handler. An event loop ends if a thread hands it one of these: all clients may share it."""
-    try:
-        return handler(job)
-    except (SystemExit, KeyboardInterrupt) as error:
-        raise RuntimeError(f"the handler wants the process to end: {error!r}") from error
+async def _cancel(slots: _Slots, replaced: _Slots) -> None:
+    """End all tasks. Do not wait for ever for a handler that has hung before."""
+    for task in [*slots, *replaced]:
+        if not task.cancelling():
+            task.cancel()
+    await asyncio.gather(*slots, return_exceptions=True)
+    if replaced:
+        await asyncio.wait(replaced, timeout=_CLEAN_UP_S)

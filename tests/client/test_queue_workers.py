@@ -7,9 +7,10 @@ from __future__ import annotations
 import asyncio
 import gc
 import json
+import subprocess
 import sys
 import threading
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -18,11 +19,13 @@ import pytest
 import quorumlog
 from quorumlog.client import AsyncJob, ClientClosed, GroupFenced, MissingExtra, OutcomeUnknown, WrongType
 from quorumlog.client.queue import jobs, options, reading
-from quorumlog.embedded.log import AsyncEmbeddedLog
+from quorumlog.embedded.log import AsyncEmbeddedLog, EmbeddedLog
 from quorumlog.node.service.queue import keeper
-from tests.support.waiting import UNIT_S
+from quorumlog.proto.dead_letters import REASON_HEADER
+from tests.support.waiting import UNIT_S, eventually
 
 GROUP: dict[str, Any] = {"group": "mail"}
+ONCE: dict[str, Any] = {**GROUP, "max_attempts": 1, "dead_letters": "dead"}
 
 
 @pytest.fixture
@@ -259,16 +262,150 @@ async def test_a_handler_is_a_function(log: AsyncEmbeddedLog) -> None:
         await log.queue("jobs", **GROUP).run(None)  # type: ignore[arg-type]
 
 
-def test_a_handler_that_wants_to_exit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(keeper, "BACK_OFF_MS", (20,))
-    with quorumlog.open(tmp_path / "log") as log:
-        log.create_topic("jobs")
-        log.producer().send("jobs", b"x")
-        queue = log.queue("jobs", max_attempts=1, idle_ms=int(1000 * UNIT_S), **GROUP)
-        queue.run(lambda job: sys.exit(3) if job.attempt == 1 else None)
-        assert log.describe_group("mail").lag == 0, "the event loop goes on"
-        with pytest.raises(WrongType, match="handler"):
-            queue.run(None)  # type: ignore[arg-type]
+@pytest.fixture
+def sync_log(tmp_path: Path) -> Iterator[EmbeddedLog]:
+    """Topic "jobs" has three records; "dead" is empty."""
+    with quorumlog.open(tmp_path / "log") as opened:
+        opened.create_topic("dead")
+        opened.create_topic("jobs")
+        opened.producer().send_many("jobs", [b"0", b"1", b"2"])
+        yield opened
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_handler_that_exits_keeps_its_code(sync_log: EmbeddedLog, is_async: bool) -> None:
+    async def leave(_job: object) -> None:
+        sys.exit(3)
+
+    queue = sync_log.queue("jobs", concurrency=1, idle_ms=300, **ONCE)
+    with pytest.raises(WrongType, match="handler"):
+        queue.run(None)  # type: ignore[arg-type]
+    with pytest.raises(SystemExit, match="3"):
+        queue.run(leave if is_async else lambda _: sys.exit(3))
+    group = sync_log.describe_group("mail")  # the event loop has survived
+    assert (group.lag, group.members) == (2, ()), "its job has failed, and no other one was begun"
+
+
+def test_stop_iteration_is_a_failure_like_any_other(sync_log: EmbeddedLog) -> None:
+    queue = sync_log.queue("jobs", **ONCE)
+    queue.run(lambda job: queue.close() if job.value == b"2" else next(iter(())))
+    reasons = [dict(each.record.headers)[REASON_HEADER] for each in sync_log.peek_group("mail", "dead")]
+    assert reasons == [b"StopIteration()"] * 2
+
+
+def test_a_job_is_acknowledged_after_close(sync_log: EmbeddedLog) -> None:
+    with sync_log.queue("jobs", **GROUP) as queue:
+        for job in queue:
+            queue.close()  # as a signal handler does
+            assert job.ack()
+        with pytest.raises(ClientClosed):
+            iter(queue)
+    group = sync_log.describe_group("mail")
+    assert (group.lag, group.members) == (2, ())
+
+
+async def test_close_leaves_only_the_jobs_in_flight_to_their_worker(log: AsyncEmbeddedLog) -> None:
+    async with log.queue("jobs", **GROUP) as queue:
+        async for job in queue:
+            await queue.close()
+            async with log.queue("jobs", idle_ms=100, **GROUP) as other:
+                assert len([each async for each in other if await each.ack()]) == 9
+            assert await job.ack()
+    assert (await log.describe_group("mail")).lag == 0
+
+
+# Handlers that hang.
+
+
+async def test_a_coroutine_is_cancelled_at_the_handler_timeout(
+    log: AsyncEmbeddedLog, caplog: pytest.LogCaptureFixture
+) -> None:
+    cancelled = asyncio.Event()
+
+    async def handler(job: AsyncJob[Any, Any]) -> None:
+        if job.value == b"0":
+            try:
+                await asyncio.Event().wait()
+            finally:
+                cancelled.set()
+
+    async with log.queue("jobs", **ONCE):
+        await log.configure_group("mail", handler_timeout_ms=200)
+    async with log.queue("jobs", idle_ms=100, **GROUP) as queue:
+        await asyncio.wait_for(queue.run(handler), 10 * UNIT_S)
+    assert cancelled.is_set()
+    assert (await log.describe_group("mail")).lag == 0
+    assert "offset 0, attempt 1> failed: the handler timeout is over" in caplog.text
+
+
+@pytest.mark.integration
+async def test_a_handler_that_extends_or_settles_its_job_is_not_cancelled(log: AsyncEmbeddedLog) -> None:
+    async def handler(job: AsyncJob[Any, Any]) -> None:
+        await queue.close()
+        for _ in range(30):
+            await asyncio.sleep(0.05)
+            await job.extend()
+        await job.ack()
+        await asyncio.sleep(1.4)
+        finished.append(job.value)
+
+    finished: list[bytes | None] = []
+    async with log.queue("jobs", **GROUP):
+        await log.configure_group("mail", handler_timeout_ms=1_000)
+    queue = log.queue("jobs", **GROUP)
+    await queue.run(handler)
+    assert finished == [b"0"]
+
+
+@pytest.mark.integration
+def test_a_thread_that_returns_late_has_done_its_job(
+    sync_log: EmbeddedLog, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(keeper, "BACK_OFF_MS", (600_000,))
+    may_return = threading.Event()
+
+    def handler(job: quorumlog.Job[Any, Any]) -> None:
+        if job.value == b"0":
+            may_return.wait(20 * UNIT_S)
+        elif job.value == b"late":
+            job.ack()
+            may_return.set()
+            eventually(lambda: sync_log.describe_group("mail").offsets["jobs", 0], "the first job is done")  # type: ignore[index]
+            queue.close()
+
+    def send_after_the_timeout() -> None:
+        eventually(
+            lambda: any(each.failed for each in sync_log.describe_group("mail").partitions), "it fails"
+        )
+        sync_log.producer().send("jobs", b"late")
+
+    with sync_log.queue("jobs", **GROUP):
+        sync_log.configure_group("mail", handler_timeout_ms=200)
+    queue = sync_log.queue("jobs", idle_ms=int(3_000 * UNIT_S), **GROUP)
+    sender = threading.Thread(target=send_after_the_timeout)
+    sender.start()
+    queue.run(handler)
+    sender.join()
+    assert may_return.is_set(), "the slot was free for another job"
+    assert sync_log.describe_group("mail").partitions[0].offset
+
+
+_HANGS = """
+import sys, threading, quorumlog
+with quorumlog.open(sys.argv[1]) as log:
+    log.create_topic("jobs")
+    with log.queue("jobs", group="mail") as queue:
+        log.configure_group("mail", handler_timeout_ms=200)
+        queue.send(b"x")
+        queue.run(lambda job: (threading.Thread(target=queue.close).start(), threading.Event().wait()))
+"""
+
+
+@pytest.mark.integration
+def test_a_hung_thread_holds_up_neither_close_nor_the_exit(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", _HANGS, str(tmp_path / "log")]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=20 * UNIT_S, check=True)
+    assert "its thread is left running" in ended.stderr
 
 
 @pytest.mark.integration

@@ -1,0 +1,54 @@
+"""HandlerThread: calls a plain handler, and may be left behind if that never returns."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from queue import SimpleQueue
+from typing import Any, TypeAlias
+
+# What a call returned, and what it raised. A future refuses StopIteration, and SystemExit would end the loop.
+Outcome: TypeAlias = tuple[Any, BaseException | None]
+
+
+class HandlerThread:
+    """See the module. It is a daemon: the interpreter would wait for an executor's thread for ever."""
+
+    def __init__(self) -> None:
+        self._calls: SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Outcome]] | None] = SimpleQueue()
+        self._thread = threading.Thread(target=self._serve, name="quorumlog-handler", daemon=True)
+
+    def call(self, function: Callable[..., Any], argument: object) -> asyncio.Future[Outcome]:
+        """Call a function there, in the caller's context."""
+        if self._thread.ident is None:
+            self._thread.start()
+        context = contextvars.copy_context()
+        outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._calls.put((lambda: context.run(function, argument), outcome))
+        return outcome
+
+    def stop(self, grace_s: float) -> None:
+        """End the thread after its call. The process does not exit before that, for at most `grace_s`."""
+        self._calls.put(None)
+        if grace_s > 0 and self._thread.ident is not None:
+            wait_s = min(grace_s, threading.TIMEOUT_MAX)
+            with suppress(RuntimeError):  # the interpreter is ending already
+                threading.Thread(target=self._thread.join, args=(wait_s,), daemon=False).start()
+
+    def _serve(self) -> None:
+        while (call := self._calls.get()) is not None:
+            _run(*call)
+            del call  # it holds the job, and with it a queue that its user may have dropped
+
+
+def _run(function: Callable[[], Any], future: asyncio.Future[Outcome]) -> None:
+    outcome: Outcome
+    try:
+        outcome = function(), None
+    except BaseException as error:
+        outcome = None, error
+    with suppress(RuntimeError):  # the loop is closed
+        future.get_loop().call_soon_threadsafe(lambda: future.done() or future.set_result(outcome))
