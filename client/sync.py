@@ -787,7 +787,7 @@ class Queue(Surface, Generic[K, V]):
         return job
 
     def next_job(self) -> Job[K, V] | None:
-        """Return the next job; None: nothing came for `idle_ms`."""
+        """Return the next job; None: nothing came for `idle_ms`, and the leader has nothing."""
         job = self._thread.run(self._queue.next_job())
         return None if job is None else Job(self._thread, job, self)
 

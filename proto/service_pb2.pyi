@@ -1017,12 +1017,14 @@ class JobRanges(_message.Message):
     def __init__(self, ranges: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ...) -> None: ...
 
 class MemberSettle(_message.Message):
-    __slots__ = ("number", "jobs")
+    __slots__ = ("number", "jobs", "hand_out")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
+    HAND_OUT_FIELD_NUMBER: _ClassVar[int]
     number: int
     jobs: _containers.RepeatedCompositeFieldContainer[SettledJobs]
-    def __init__(self, number: _Optional[int] = ..., jobs: _Optional[_Iterable[_Union[SettledJobs, _Mapping]]] = ...) -> None: ...
+    hand_out: bool
+    def __init__(self, number: _Optional[int] = ..., jobs: _Optional[_Iterable[_Union[SettledJobs, _Mapping]]] = ..., hand_out: bool = ...) -> None: ...
 
 class SettledJobs(_message.Message):
     __slots__ = ("topic_id", "partition", "granted_at", "first", "runs", "failed", "begun")

@@ -187,6 +187,11 @@ class QueueJobs:
         """The records that the user has, and has not settled."""
         return [key for key, held in self._held.items() if held.is_taken and not held.is_settled]
 
+    @property
+    def has_more(self) -> bool:
+        """Are there records that the user has not taken, perhaps not fetched yet?"""
+        return not all(held.is_taken for held in self._held.values())
+
     def attempt(self, place: JobPlace, offset: int) -> int:
         """Return the number of the attempt at a record that it has."""
         return self._held[place, offset].attempt

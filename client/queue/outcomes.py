@@ -53,6 +53,7 @@ class _Message:
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
 
+    hand_out: bool = False
     size: int = 0
     since_s: float = field(default_factory=time.monotonic)
 
@@ -62,7 +63,7 @@ class _Message:
 
     def to_wire(self, number: int) -> service_pb2.MemberMessage:
         """Return it as the leader reads it."""
-        settle = pb.MemberSettle(number=number)
+        settle = pb.MemberSettle(number=number, hand_out=self.hand_out)
         for place in self.places():
             jobs = settle.jobs.add(**place._asdict(), begun=sorted(self.begun.get(place, ())))
             offsets = sorted(self.done.get(place, ()))
@@ -113,6 +114,12 @@ class Outcomes:
         gathered = self._gather()
         gathered.begun.setdefault(place, set()).add(offset)
         await asyncio.shield(gathered.answered)
+
+    def ask_for_jobs(self) -> asyncio.Future[frozenset[JobPlace]]:
+        """Return what is done once a working leader has sent all jobs that are ready for this consumer."""
+        gathered = self._gather()
+        gathered.hand_out = True
+        return gathered.answered
 
     async def flush(self) -> None:
         """Return when everything is told."""

@@ -104,7 +104,7 @@ class AsyncQueue(Surface, Generic[K, V]):
         return job
 
     async def next_job(self) -> AsyncJob[K, V] | None:
-        """Return the next job; None: nothing came for `idle_ms`."""
+        """Return the next job; None: nothing came for `idle_ms`, and the leader has nothing."""
         began_ns = 0 if self._tracing is None else time.time_ns()
         job = await self._next_job()
         if job is not None and self._tracing is not None:
@@ -131,7 +131,17 @@ class AsyncQueue(Surface, Generic[K, V]):
                 async with asyncio.timeout(None if idle_ms is None else idle_ms / 1000):
                     await self._changed.wait()
             except TimeoutError:
-                return None
+                if await self._is_idle(jobs):
+                    return None
+
+    async def _is_idle(self, jobs: QueueJobs) -> bool:
+        """Have the leader confirm that there is no job: none comes during a failover or an outage either."""
+        answered, changed = jobs.outcomes.ask_for_jobs(), asyncio.ensure_future(self._changed.wait())
+        try:
+            await asyncio.wait([answered, changed], return_when=asyncio.FIRST_COMPLETED)
+            return answered.done() and answered.exception() is None and not (changed.done() or jobs.has_more)
+        finally:
+            changed.cancel()
 
     async def run(self, handler: Callable[[AsyncJob[K, V]], Any]) -> None:
         """Call `handler(job)` for each job, `concurrency` at a time, until close(), or until it is idle.

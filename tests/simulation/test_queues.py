@@ -68,5 +68,34 @@ def test_a_leader_that_does_not_ask_gives_jobs_out_again() -> None:
         assert any(max(changes_of_leader(seed).values()) > 1 for seed in range(5))
 
 
+@pytest.mark.parametrize("outage_s", [0.0, 40.0])
+def test_a_failover_or_an_outage_is_not_taken_for_an_empty_queue(outage_s: float) -> None:
+    play = Play(1)
+    cluster, done, ended = play.cluster, set[int](), list[str]()
+    play.send(30)
+
+    async def drain(program: Program) -> None:
+        async with program.client.queue(TOPIC, group="jobs", idle_ms=1_500) as queue:
+            async for job in queue:
+                await asyncio.sleep(0.2)
+                cluster.history.queue.acknowledges(job)
+                job.ack_nowait()
+                done.add(job.record.offset)
+        ended.append(program.name)
+
+    survivor, other = Program(cluster, "survivor"), Program(cluster, "other")
+    for program in (survivor, other):
+        program.loop.spawn(drain(program))
+    cluster.run_until(lambda: len(done) > 4)
+    other.loop.die()  # the next leader waits for it before it hands out jobs
+    for name in cluster.nodes if outage_s else [cluster.await_leader().name]:
+        cluster.isolate(name)
+    cluster.run(outage_s or 8.0)
+    cluster.heal()
+    cluster.run_until(lambda: bool(ended))
+    assert len(done) == 30
+    play.end()
+
+
 def _forget(self: object, member_id: int, jobs: object, now_s: float) -> list[object]:
     return []

@@ -29,6 +29,7 @@ from quorumlog.node.service.queue.settler import Settler, Where
 from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS
+from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import Damaged, KeyMissing, NotHere
 
@@ -75,6 +76,7 @@ class QueueKeeper:
         self._expires_s = 0.0  # when to look for records that are too old
         self._overdue_s = 0.0  # when to look for records that no one has any more, or for too long
         self._resumes_s = 0.0  # when to propose the end of a pause again
+        self._checking: dict[asyncio.Task[None], int] = {}  # for gaps, and the id of the member that waits
         self._awake = Signal()
         self._tasks: dict[asyncio.Task[None], None] = {}  # in the order in which they began
 
@@ -108,6 +110,16 @@ class QueueKeeper:
     def wake(self) -> None:
         """There may be something to hand out."""
         self._awake.fire()
+
+    async def hand_out_now(self, member: QueueMember) -> None:
+        """Return once a member was given all that is ready for it. Raises Refusal, raft.errors: not yet."""
+        await self._raft_group.consensus.read_index(_PROPOSAL_S)  # a deposed leader sees no new jobs
+        found = self.dispatcher(member.group_id)
+        if found is None or found[0].is_asking(found[1]):
+            raise Refusal(Reason.NO_LEADER, "this node begins to lead: ask again")
+        self._hand_out(*found)
+        if member.member_id in self._checking.values():
+            raise Refusal(Reason.BUSY, "jobs are on their way: ask again")
 
     # The log.
 
@@ -208,7 +220,9 @@ class QueueKeeper:
             assert topic is not None, f"topic {job.place[0]} has jobs"
             place, member = TopicPlace(topic, job.place[1]), self._members.get(job.member_id)
             if member is not None and self._gaps.are_possible(place, first, first + job.records.count):
-                self._do(self._give_without_gaps(dispatcher, member, job, place))
+                task = self._do(self._give_without_gaps(dispatcher, member, job, place))
+                self._checking[task] = job.member_id
+                task.add_done_callback(self._checking.pop)
             else:
                 given.setdefault(job.member_id, []).append(job)
         for member_id, jobs in given.items():

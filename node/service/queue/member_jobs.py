@@ -148,6 +148,8 @@ class MemberJobs:
     async def _settle(self, settle: service_pb2.MemberSettle) -> None:
         answer = pb.MemberSettled(number=settle.number)
         results = await asyncio.gather(*map(self._settle_in, settle.jobs), return_exceptions=True)
+        if settle.hand_out and not any(results):
+            results += await asyncio.gather(self._keeper.hand_out_now(self), return_exceptions=True)
         for position, result in enumerate(results):
             if isinstance(result, Refusal) and result.refused.reason in _MOVED:
                 answer.refused.append(position)
