@@ -108,8 +108,8 @@ class AsyncJob(Surface, Generic[K, V]):
     async def ack(self) -> bool:
         """Say that the job is done; return once that is committed: it does not come again.
 
-        False: the queue was moved meanwhile, by `group seek`, and the job comes again. Raises OutcomeUnknown
-        if no leader answers: it may come again.
+        False: it does not count, because of a `group seek`, or its topic was deleted or denied meanwhile.
+        Raises OutcomeUnknown if no leader answers: it may come again.
         """
         return await self._settle(None)
 

@@ -279,7 +279,7 @@ class QueueJobs:
             raise
         except QuorumlogError as error:
             log.warning("%s/%d: jobs cannot be read: %s", given.topic, given.partition, error)
-            if error.retriable:
+            if error.retriable or isinstance(error, errors.PermissionDenied):  # no fault of the jobs
                 await self._return(keys)
             else:
                 for offset in offsets:

@@ -74,7 +74,8 @@ class Dispatcher:
         brought: dict[Place, set[int]] = {}
         for job in jobs:
             partition = self._partitions.get(job.place)
-            if partition is None or partition.granted_at != job.granted_at:
+            is_read = job.place[0] in self._read.get(member_id, ())
+            if partition is None or partition.granted_at != job.granted_at or not is_read:
                 yield job
                 continue
             offsets = range(job.records.first, job.records.first + job.records.count)
@@ -140,11 +141,17 @@ class Dispatcher:
         return lost
 
     def topics_changed(self) -> None:
-        """Topics came or went, or other members read them."""
+        """Topics came or went, or other members read them. Take back what a member no longer reads."""
         self._read = {}
         for topic_id, members in self._readers.of(self.group).items():
             for member_id in members:
                 self._read.setdefault(member_id, set()).add(topic_id)
+        for (topic_id, _), partition in self._partitions.items():
+            for offset, held in list(partition.in_hand.items()):
+                if held.member_id in self.group.members and topic_id not in self._read.get(
+                    held.member_id, ()
+                ):
+                    partition.give_back(held.member_id, [offset])
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
         """Follow what is done, and what has failed."""

@@ -166,6 +166,17 @@ def test_records_of_a_disconnected_member_do_not_fail_by_a_timeout(side: Side) -
     assert side.given() == {other: [(0, 2, 1)]}
 
 
+def test_a_member_that_no_longer_reads_a_topic_loses_its_records(side: Side) -> None:
+    member = side.join("a", 2)
+    side.given()
+    assert side.join("a", 2, topics=("others",)) == member
+    other = side.join("b", 2)
+    assert side.given() == {other: [(0, 2, 1)]}
+    side.lead()
+    held = [Job(member, PLACE, side.group.topics[1].granted_at[0], Range(0, 2, 1))]
+    assert list(side.dispatcher.held(member, held, side.now_s)) == held
+
+
 def test_who_has_a_record_for_too_long_loses_it(side: Side) -> None:
     member = side.join("a", 2)
     side.given()

@@ -27,7 +27,8 @@ from quorumlog.raft.base.errors import RaftError
 _RECORDS_MAX: Final = 100_000  # in one message
 _SETTLES_MAX: Final = 4  # that are under way; a client sends one after the other
 _AT_ONCE: Final = 200  # failed records, each of which may become a dead letter
-_MOVED: Final = Reason.FENCED_MEMBER, Reason.UNKNOWN_TOPIC
+# These concern one partition, whose jobs are no longer the member's. Its other outcomes count.
+_MOVED: Final = Reason.FENCED_MEMBER, Reason.UNKNOWN_TOPIC, Reason.PERMISSION_DENIED
 
 pb = service_pb2
 
