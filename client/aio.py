@@ -367,9 +367,9 @@ class AsyncClient(AsyncAdmin):
         """Return a queue: see AsyncQueue. Others: see consumer().
 
         `concurrency`: how many jobs you work on at the same time.
-        `max_attempts`, `dead_letters`: of a queue that is made now, as `start`: after so many failures (5) a
-        record goes to that topic; without one it is tried on. Later: configure_group().
-        `idle_ms`: end when no job has come for so long; None: never.
+        `max_attempts`, `dead_letters`: after so many failures (5) a record goes to that topic; without one
+        it is tried on. A value that the group has already stays, with a warning: see configure_group().
+        `idle_ms`: end when no job has come for so long, and the leader has none; None: never.
         """
         options = QueueOptions(
             arguments.text("group", group),

@@ -717,8 +717,8 @@ class Job(Surface, Generic[K, V]):
     def ack(self) -> bool:
         """Say that the job is done; return once that is committed: it does not come again.
 
-        False: the queue was moved meanwhile, by `group seek`, and the job comes again. Raises OutcomeUnknown
-        if no leader answers: it may come again.
+        False: it does not count, because of a `group seek`, or its topic was deleted or denied meanwhile.
+        Raises OutcomeUnknown if no leader answers: it may come again.
         """
         return self._thread.run(self._job.ack())
 
@@ -1762,9 +1762,9 @@ class Client(Admin):
         """Return a queue: see Queue. Others: see consumer().
 
         `concurrency`: how many jobs you work on at the same time.
-        `max_attempts`, `dead_letters`: of a queue that is made now, as `start`: after so many failures (5) a
-        record goes to that topic; without one it is tried on. Later: configure_group().
-        `idle_ms`: end when no job has come for so long; None: never.
+        `max_attempts`, `dead_letters`: after so many failures (5) a record goes to that topic; without one
+        it is tried on. A value that the group has already stays, with a warning: see configure_group().
+        `idle_ms`: end when no job has come for so long, and the leader has none; None: never.
         """
         return Queue(
             self._thread,

@@ -6,6 +6,7 @@ import asyncio
 import datetime as dt
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Any, Generic
@@ -25,6 +26,7 @@ from quorumlog.client.queue.jobs import QueueJobs
 from quorumlog.client.queue.options import QueueOptions
 from quorumlog.client.queue.outcomes import Failed
 from quorumlog.client.queue.sender import JobSender
+from quorumlog.client.queue.settings import apply_settings
 from quorumlog.client.queue.workers import Process, Workers
 
 
@@ -226,6 +228,7 @@ class AsyncQueue(Surface, Generic[K, V]):
             if self._membership is None:
                 self._connection.check_usable()
                 self._check_open()
+                existed = await apply_settings(self._connection, self._options)
                 membership = self._new_membership()
                 await membership.start()
                 self._membership = membership
@@ -233,6 +236,9 @@ class AsyncQueue(Surface, Generic[K, V]):
                     await self._end()
                     self._check_open()
                 self._connection.consumers.add(self)
+                if not existed:  # another client may have made it first
+                    with suppress(QuorumlogError):  # the worker has joined: its next start tries again
+                        await apply_settings(self._connection, self._options)
             return self._membership
 
     def _check_open(self) -> None:

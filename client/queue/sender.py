@@ -16,6 +16,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.client.queue.job import MAX_DELAY_MS
 from quorumlog.client.queue.options import QueueOptions
+from quorumlog.client.queue.settings import apply_settings
 from quorumlog.proto import service_pb2
 from quorumlog.proto.delays import EXPIRES_HEADER, TOPIC_HEADER, lane_of
 
@@ -80,6 +81,7 @@ class JobSender:
                 )
                 response = await self._connection.call(request, write=True)
                 self._connection.saw(response.token)
+                await apply_settings(self._connection, self._options)
                 self._later = response.topic
             return self._later
 

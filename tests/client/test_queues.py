@@ -290,6 +290,20 @@ async def test_weights_of_topics(log: AsyncEmbeddedLog) -> None:
     assert Counter(order[4:34])["urgent"] > 20
 
 
+async def test_a_queue_that_exists_gets_the_settings_that_it_lacks(
+    log: AsyncEmbeddedLog, caplog: pytest.LogCaptureFixture
+) -> None:
+    await log.queue("jobs", group="mail").send(b"makes the group", delay="1h")
+    async with log.queue("jobs", group="mail", start="latest", max_attempts=2, dead_letters="dead"):
+        assert "ignored" not in caplog.text
+    async with log.queue("jobs", group="mail", max_attempts=3, dead_letters="results"):
+        group = await log.describe_group("mail")
+    assert group.queue is not None
+    assert (group.start, group.queue.max_attempts, group.queue.dead_letters) == ("latest", 2, "dead")
+    assert "quorumlog group set mail --max-attempts 3" in caplog.text
+    assert "quorumlog group set mail --dead-letters results" in caplog.text
+
+
 async def test_kinds_are_not_mixed(log: AsyncEmbeddedLog) -> None:
     await done_by(log.queue("jobs", **IDLE))
     with pytest.raises(InvalidRequest, match=r"client\.queue\(\)"):
