@@ -201,7 +201,7 @@ def changed_settings(
     before: entry_pb2.GroupSettings,
     start: Start | None,
     assignor: Assignor | None,
-    expires_after_ms: int | None,
+    expires_after_ms: int | Literal["default"] | None,
     stall_ms: int | None,
 ) -> entry_pb2.GroupSettings:
     """Return a group's settings with these changes. Raises UnknownOption."""
@@ -214,7 +214,9 @@ def changed_settings(
         if assignor not in get_args(Assignor):
             raise errors.UnknownOption(f"assignor: expected 'sticky' or 'range', got {assignor!r}")
         settings.assignor = assignor
-    if expires_after_ms is not None:
+    if expires_after_ms == "default":
+        settings.ClearField("expires_after_ms")
+    elif expires_after_ms is not None:
         settings.expires_after_ms = whole_number("expires_after_ms", expires_after_ms, 0, INT64_MAX)
     if stall_ms is not None:
         settings.stall_ms = whole_number("stall_ms", stall_ms, 0, INT64_MAX)

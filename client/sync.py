@@ -961,7 +961,7 @@ class GroupAdmin(Surface):
         *,
         start: Start | None = None,
         assignor: Assignor | None = None,
-        expires_after_ms: int | None = None,
+        expires_after_ms: int | Literal["default"] | None = None,
         stall_ms: int | None = None,
         max_attempts: int | None = None,
         dead_letters: str | None = None,
@@ -975,7 +975,8 @@ class GroupAdmin(Surface):
 
         `start`: "earliest", "latest" or a time: where it begins in a partition that it has not read.
         `assignor`: "sticky" moves as little as it can; "range" gives equal partition numbers of several
-        topics to one consumer. `expires_after_ms`: deleted if no one uses it for so long; 0: never.
+        topics to one consumer. `expires_after_ms`: deleted if no one uses it for so long; 0: never;
+        "default": 30 days, or one if it never had a partition.
         `stall_ms`: others get the partitions of a consumer whose program has asked for no record for so long;
         0, the default: never.
 

@@ -135,6 +135,10 @@ async def lag(options: Options) -> int:
     return code
 
 
+def _seconds_or_default(text: str) -> float | str:
+    return text if text == "default" else seconds(text)
+
+
 @command(
     "set",
     "",
@@ -156,8 +160,8 @@ async def lag(options: Options) -> int:
 @click.option(
     "--expires-after",
     metavar="DURATION",
-    type=seconds,
-    help="delete it when no one has used it for so long, as 90d; 0s: never (default: 30d)",
+    type=_seconds_or_default,
+    help="delete it when no one has used it for so long, as 90d; 0s: never; default: back to 30d",
 )
 @click.option(
     "--stall",
@@ -200,7 +204,7 @@ async def configure(options: Options) -> int:
             options.group,
             start=options.start,
             assignor=options.assignor,
-            expires_after_ms=_ms(options.expires_after),
+            expires_after_ms="default" if options.expires_after == "default" else _ms(options.expires_after),
             stall_ms=_ms(options.stall),
             max_attempts=options.max_attempts,
             dead_letters=options.dead_letters,

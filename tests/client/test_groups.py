@@ -510,6 +510,8 @@ async def test_operators_see_and_change_groups(log: AsyncEmbeddedLog) -> None:
     await log.configure_group("billing", expires_after_ms=0)
     group = await log.describe_group("billing")
     assert (group.assignor, group.expires_after_ms) == ("range", 0)
+    await log.configure_group("billing", expires_after_ms="default")
+    assert (await log.describe_group("billing")).expires_after_ms is None
     with pytest.raises(UnknownOption, match="assignor"):
         await log.configure_group("billing", assignor="best")  # type: ignore[arg-type]
 
