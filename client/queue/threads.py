@@ -48,7 +48,7 @@ def _run(function: Callable[[], Any], future: asyncio.Future[Outcome]) -> None:
     outcome: Outcome
     try:
         outcome = function(), None
-    except BaseException as error:
+    except BaseException as error:  # noqa: BLE001 - the caller decides
         outcome = None, error
     with suppress(RuntimeError):  # the loop is closed
         future.get_loop().call_soon_threadsafe(lambda: future.done() or future.set_result(outcome))

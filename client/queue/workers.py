@@ -177,7 +177,7 @@ async def _call(handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException |
             await result
     except GeneratorExit:  # this coroutine is being destroyed
         raise
-    except BaseException as error:
+    except BaseException as error:  # noqa: BLE001 - the caller decides
         return error
     return raised
 

@@ -205,7 +205,7 @@ class QueuePartition:
                 self.in_hand[offset] = self.in_hand[offset]._replace(is_begun=True)
 
     def overdue(self, members: Collection[int], connected: Collection[int], now_s: float) -> list[int]:
-        """Return the records that have failed by a timeout or a lost member. Take back the other lost ones."""
+        """Return the records that have failed by a timeout or a lost member. Take back other lost ones."""
         late = []
         for offset, held in list(self.in_hand.items()):
             if held.until_s > now_s and (held.member_id == 0 or held.member_id in members):

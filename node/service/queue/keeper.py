@@ -238,8 +238,8 @@ class QueueKeeper:
         offsets = range(job.records.first, job.records.first + job.records.count)
         try:
             gaps = await self._gaps.find(place, offsets.start, offsets.stop)
-        except Exception as error:  # the member reads from any replica, and reports what it cannot read
-            logger.debug("queue %s: looking for gaps: %r", dispatcher.group.name, error)
+        except Exception:  # the member reads from any replica, and reports what it cannot read
+            logger.debug("queue %s: its gaps cannot be found", dispatcher.group.name, exc_info=True)
             gaps = Settled()
         partition = dispatcher.partitions.get(job.place)
         if partition is None or partition.granted_at != job.granted_at or not self.is_attached(member):
