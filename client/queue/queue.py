@@ -139,8 +139,9 @@ class AsyncQueue(Surface, Generic[K, V]):
     async def _is_idle(self, jobs: QueueJobs) -> bool:
         """Have the leader confirm that there is no job: none comes during a failover or an outage either."""
         answered, changed = jobs.outcomes.ask_for_jobs(), asyncio.ensure_future(self._changed.wait())
+        either: list[asyncio.Future[Any]] = [answered, changed]
         try:
-            await asyncio.wait([answered, changed], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
             return answered.done() and answered.exception() is None and not (changed.done() or jobs.has_more)
         finally:
             changed.cancel()

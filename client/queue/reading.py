@@ -93,7 +93,7 @@ class JobReader:
         )
         response = await self._connection.call(request)
         if not response.batches and response.next_offset > offset:
-            return response.next_offset
+            return int(response.next_offset)
         if not response.batches:
             raise Unavailable(f"{given.topic}/{given.partition}: there is no record at {offset} yet")
         first, *others = response.batches

@@ -51,4 +51,9 @@ def _run(function: Callable[[], Any], future: asyncio.Future[Outcome]) -> None:
     except BaseException as error:  # noqa: BLE001 - the caller decides
         outcome = None, error
     with suppress(RuntimeError):  # the loop is closed
-        future.get_loop().call_soon_threadsafe(lambda: future.done() or future.set_result(outcome))
+        future.get_loop().call_soon_threadsafe(_resolve, future, outcome)
+
+
+def _resolve(future: asyncio.Future[Outcome], outcome: Outcome) -> None:
+    if not future.cancelled():
+        future.set_result(outcome)
