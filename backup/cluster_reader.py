@@ -32,7 +32,7 @@ class ClusterReader:
         while True:
             status = await self._client.status()
             state = entry_pb2.StateSnapshot.FromString(await self._read_state(status.leader_id))
-            if state.birth_id:
+            if state.membership:
                 break
             await asyncio.sleep(NEW_S)  # a cluster that has only begun has no id yet
         self._token = Token.of(state.birth_id, {0: state.raft_index})

@@ -17,6 +17,7 @@ from quorumlog.backup.target import Target, pieces_of, write_durably
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.birth_id import origin_of
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.format import first_chain
 from quorumlog.storage.log import Log
@@ -114,6 +115,7 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
         )
         if keeps_all:
             topics[backed.topic_id].settings.ClearField("retention_ms")
+    state.birth_id = origin_of(state.SerializeToString(deterministic=True))
     return state
 
 

@@ -10,7 +10,6 @@ position of each batch's body in its segment's file, computed from the sizes of 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from hashlib import blake2b
 from typing import Final
 
 from quorumlog.machine.access import Access
@@ -39,6 +38,7 @@ from quorumlog.machine.state_cut import StateCut
 from quorumlog.machine.state_interval import StateInterval
 from quorumlog.machine.topics import Topics
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.birth_id import birth_id_of
 from quorumlog.proto.entry import command_fragment, parse_entry
 from quorumlog.storage.format import (
     FRAME_HEADER_BYTES,
@@ -75,8 +75,6 @@ PARTS: Final[Sequence[type[Part]]] = (
     Growth,
 )
 
-BIRTH_ID_BYTES = 16
-
 
 class LogMachine:
     """raft.machine.Machine over storage's views. Used on one thread.
@@ -103,7 +101,7 @@ class LogMachine:
         self.applied_index = 0
         self.time_ms = 0
         self.membership = b""
-        self.birth_id = b""
+        self.birth_id = self.origin = b""
         self._position = SEGMENT_HEADER_BYTES  # of the next frame, in the active segment's file
         self._active = ActiveView(1)
         self._state_interval = StateInterval()
@@ -169,7 +167,8 @@ class LogMachine:
         self.applied_index = snapshot.raft_index
         self.time_ms = snapshot.time_ms
         self.membership = snapshot.membership
-        self.birth_id = snapshot.birth_id
+        self.birth_id = snapshot.birth_id if snapshot.membership else b""
+        self.origin = b"" if snapshot.membership else snapshot.birth_id
         before = list(self.topics.keys())  # their readers have to look again, even if the topic is gone
         for adopt in loaded:
             adopt()
@@ -267,7 +266,7 @@ class LogMachine:
             time_ms=self.time_ms,
             feature_level=self._level.level,
             membership=self.membership,
-            birth_id=self.birth_id,
+            birth_id=self.birth_id or self.origin,
             previous_state_bytes=previous_state_bytes,
         )
         return StateCut(head, [part.save() for part in self.parts])
@@ -275,8 +274,8 @@ class LogMachine:
     # Inside -----------------------------------------------------------------------------------
 
     def _change_members(self, membership: bytes) -> None:
-        if not self.membership:  # it binds names to data directories, whose ids were drawn at random
-            self.birth_id = blake2b(membership, digest_size=BIRTH_ID_BYTES).digest()
+        if not self.membership:
+            self.birth_id = birth_id_of(self.origin, membership)
         self.membership = membership
 
     def _begin_view(self, base: int) -> None:

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from typing import NoReturn
+from typing import Final, NoReturn
 
+from quorumlog.proto.birth_id import birth_id_of, may_be_same
 from quorumlog.raft.base.errors import EXIT_DAMAGED
 from quorumlog.raft.base.fatal import Fatal
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.engine.state_search import WHY_NOT_VOTING
 from quorumlog.raft.site import Site
 from quorumlog.raft.upkeep.confirmation_exchange import ConfirmationExchange
+
+_OTHER_CLUSTER: Final = (
+    "another cluster of the same name, or restored from another backup: "
+    "check `peers`, or add the node with an empty data directory"
+)
 
 
 class Handshake:
@@ -29,7 +35,8 @@ class Handshake:
             site.hard_state.incarnation,
             site.log.durable_index,
             site.machine.newest_feature_level,
-            site.machine.birth_id,
+            site.machine.birth_id or site.machine.origin,
+            self._logged_birth_id(),
         )
 
     def why_not_voting(self) -> str | None:
@@ -42,8 +49,10 @@ class Handshake:
     def why_refuse(self, peer_id: str, identity: PeerIdentity) -> str | None:
         """Why that peer can have no session; None: it can."""
         site = self._site
-        if identity.birth_id and site.machine.birth_id not in (b"", identity.birth_id):
-            return "another cluster of the same name: are its nodes given in `peers` by mistake?"
+        if not may_be_same(identity.birth_id, site.machine.birth_id or site.machine.origin):
+            return _OTHER_CLUSTER
+        if self._has_other_log(peer_id, identity):
+            return _OTHER_CLUSTER
         known, needed = identity.feature_level, site.machine.feature_level
         if known < needed:
             problem = f"{peer_id} knows feature level {known}, and the log has {needed}"
@@ -54,6 +63,24 @@ class Handshake:
             return None  # it does not know the members, and takes nothing from a peer that it cannot check
         engine = site.engine
         return site.peers.why_refuse(peer_id, identity, engine.commit_index, leads=engine.leads)
+
+    def _logged_birth_id(self) -> bytes:
+        """Return the birth id even before the log is applied, as after a start; empty: there is none."""
+        machine, first = self._site.machine, self._site.members.first
+        if machine.birth_id or not first or self._site.states.is_lost:  # a lost state had the real first one
+            return machine.birth_id
+        return birth_id_of(machine.origin, first)
+
+    def _has_other_log(self, peer_id: str, identity: PeerIdentity) -> bool:
+        """Does the peer's log begin in another way than ours is known to? Replication would erase it.
+
+        A voter's may: a new cluster's first leader can fail before its first configuration is committed.
+        """
+        members = self._site.members
+        if members.is_voter(peer_id) and members.current.why_not(peer_id, identity.directory_id) is None:
+            return False
+        is_committed = bool(self._site.machine.birth_id) or members.is_learner(peer_id)
+        return is_committed and not may_be_same(identity.logged_birth_id, self._logged_birth_id())
 
     def why_forgotten(self, identity: PeerIdentity) -> str | None:
         """Why a peer knows less than its directory once confirmed, by its Hello; None: it does not."""

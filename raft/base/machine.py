@@ -84,3 +84,7 @@ class Machine(Protocol):
     @property
     def birth_id(self) -> bytes:
         """Identifies this cluster among all of its name; empty: not known yet. Part of the state."""
+
+    @property
+    def origin(self) -> bytes:
+        """How the birth id of a restored cluster will begin, while it is not known; otherwise empty."""

@@ -64,6 +64,7 @@ class Members:
     """The configurations of one node's log, newest last.
 
     - `current` is the newest entry's, committed or not; the first that is kept is committed.
+    - `first`: the payload of the log's first configuration, committed or not; empty if it is not in the log.
     """
 
     def __init__(self, initial: Mapping[str, str]) -> None:
@@ -75,6 +76,7 @@ class Members:
         )
         self._configurations = [self._initial]
         self.current = self._initial
+        self.first = b""
 
     @property
     def addresses(self) -> dict[str, str]:
@@ -89,10 +91,13 @@ class Members:
         """Begin with the configuration in the state as of `base - 1` (empty: the configuration file's)."""
         self.current = decode(base - 1, state) if state else self._initial
         self._configurations = [self.current]
+        self.first = b""
 
     def appended(self, index: int, payload: bytes) -> None:
         """An entry of the log holds a configuration."""
         assert index > self.current.index, f"configuration {index} after {self.current.index}"
+        if self.current is self._initial:
+            self.first = payload
         self.current = decode(index, payload)
         self._configurations.append(self.current)
 
@@ -101,6 +106,8 @@ class Members:
         while self._configurations[-1].index >= index and len(self._configurations) > 1:
             self._configurations.pop()
         self.current = self._configurations[-1]
+        if self.current is self._initial:
+            self.first = b""
         assert self.current.index < index, f"configuration {self.current.index} was committed"
 
     def forget_before(self, commit_index: int) -> None:

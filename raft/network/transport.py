@@ -368,6 +368,7 @@ class Transport:
             hello.durable_index,
             hello.feature_level_max or 1,
             hello.birth_id,
+            hello.logged_birth_id,
         )
         reason, forgotten = self._why_not(connection, hello), None
         if reason is None:
@@ -448,6 +449,7 @@ class Transport:
                 incarnation=identity.incarnation,
                 durable_index=identity.durable_index,
                 birth_id=identity.birth_id,
+                logged_birth_id=identity.logged_birth_id,
                 feature_level_max=identity.feature_level,
                 client_address=config.client_address,
                 listeners=[Listener(name=name, address=at) for name, at in config.listeners.items()],

@@ -180,7 +180,8 @@ async def test_what_the_old_cluster_gives_out_later_is_never_given_out_again(
     assert after.next_producer_id == before.next_producer_id + PRODUCERS_LATER
     epochs = [(producer.name, producer.epoch) for producer in before.producers if producer.name]
     assert [(each.name, each.epoch - EPOCHS_LATER) for each in after.producers if each.name] == epochs
-    assert (after.birth_id, after.membership) == (b"", b"")
+    assert after.membership == b""
+    assert not before.birth_id.startswith(after.birth_id)
     assert before.redactions
     assert before.deleted_before
     assert (list(after.redactions), after.deleted_before) == ([], 0)  # its log has nothing that must go

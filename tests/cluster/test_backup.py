@@ -10,7 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from quorumlog.client import Client, TopicPartition
+import pytest
+
+from quorumlog.client import Client, QuorumlogError, TopicPartition
 from tests.chaos.checker import Verdict, check
 from tests.chaos.history import Held, History, Outcome, Write, parse_value, runs_of
 from tests.cluster.load import Load, check_replica
@@ -132,3 +134,44 @@ def test_one_node_begins_again_when_the_others_are_lost(start_cluster: StartClus
     for name in ("n1", "n2"):
         check_replica(cluster.replica(name), TOPIC, [*promised, *more])
     print(f"\nreset to one node and added another: both have all {len(promised)} records, and take new ones")
+
+
+def test_a_directory_from_before_a_reset_is_refused_and_keeps_its_records(cluster: NodeCluster) -> None:
+    """It has no snapshot, so after a start only its log says which cluster it is of."""
+    survivor, old = cluster["n1"], cluster["n2"]
+    with Client(cluster.bootstrap_servers) as client, client.producer() as producer:
+        client.create_topic(TOPIC)
+        eventually(lambda: all(member.directory_id for member in client.members()), "names are bound")
+        cluster.wait_until_applied(producer.send(TOPIC, b"everywhere").token.indexes()[0])
+        survivor.kill()
+        producer.send(TOPIC, b"not at the survivor")
+    cluster.kill_all()
+    new = survivor.data.with_name("new")
+    quorumlog("cluster", "reset", str(survivor.data), "--to", str(new), "--yes")
+    survivor.data = new
+    survivor.configure({"cluster": "test", "peers": [f"n1={survivor.peer_address}"]})
+    cluster.start("n1", "n2")
+    with Client(survivor.client_address) as client, pytest.raises(QuorumlogError):
+        client.add_member("n2", old.peer_address, timeout_ms=2_000)
+    eventually(lambda: "with an empty data directory" in survivor.log_text(), "the remedy is named")
+    assert any(b"not at the survivor" in path.read_bytes() for path in old.data.rglob("*.log"))
+
+
+def test_nodes_that_are_restored_from_different_backups_refuse_each_other(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    original, backups = start_cluster(1), str(tmp_path / "backups")
+    cluster = start_cluster(serving=False)
+    with Client(original.bootstrap_servers) as client, client.producer() as producer:
+        client.create_topic(TOPIC)
+        for names in (("n1", "n2"), ("n3",)):
+            producer.send(TOPIC, b"old")
+            quorumlog("backup", "create", backups, "--servers", original.bootstrap_servers[0])
+            for name in names:
+                quorumlog("restore", backups, "--to", str(cluster[name].data), "--node-id", name)
+    cluster.start("n1", "n2")
+    with Client(cluster.bootstrap_servers[:2]) as client, client.producer() as producer:
+        assert producer.send(TOPIC, b"new").offset == 1
+        cluster.start("n3")
+        eventually(lambda: "restored from another backup" in cluster["n3"].log_text(), "n3 has no session")
+        assert not client.check_stop("n2").safe

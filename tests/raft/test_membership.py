@@ -466,6 +466,21 @@ def test_nodes_of_another_cluster_of_the_same_name_get_no_session(cluster: Clust
     assert node.handshake.why_refuse("n1", peer) is None, "the peer has not applied the log so far"
 
 
+def test_only_a_voter_s_log_may_begin_with_another_configuration(cluster: Cluster) -> None:
+    """A first leader can fail before its first entry is committed. Any other such log is foreign."""
+    leader = settled(cluster)
+    node = up(leader)
+    voter = next(name for name in cluster.nodes if name != leader.name)
+    ours = up(cluster.nodes[voter]).handshake.identity()
+    assert ours.logged_birth_id == node.handshake.identity().logged_birth_id != b""
+    other = replace(ours, logged_birth_id=b"b" * 16)
+    add(cluster, leader, "n4")
+    cluster.run_until(lambda: node.site.members.is_learner("n4"))
+    assert node.handshake.why_refuse(voter, other) is None
+    assert node.handshake.why_refuse("n4", ours) is None
+    assert "another cluster" in str(node.handshake.why_refuse("n4", other))
+
+
 @pytest.mark.parametrize("seed", range(5))
 def test_nodes_that_join_later_found_nothing_with_the_first(seed: int) -> None:
     """A StatefulSet of five starts at once, and three of them are the first members.

@@ -41,7 +41,7 @@ class RecordingMachine:
         self.time_ms = 0
         self.sync_policy: int = entry_pb2.SYNC_ALWAYS
         self.membership = b""
-        self.birth_id = b""
+        self.birth_id = self.origin = b""
         self.log_start = 0
         self.sealed_bases: list[int] = []
         self._node = node

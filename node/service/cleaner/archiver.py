@@ -132,7 +132,7 @@ class Archiver:
         await self._name(change)
 
     async def restore_gaps(self, topic: Topic) -> None:
-        """Archive a gap again whose file release 35a39b7 has dropped: readers cannot get past it otherwise."""
+        """Archive a gap again whose file release 35a39b7 has dropped: readers cannot get past it."""
         next_base = self.archived(topic).next_base
         if any(
             end > max(topic.partitions[number].start_offset, self._log.archive.end(topic.topic_id, number))

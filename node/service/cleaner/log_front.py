@@ -21,7 +21,6 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
-from quorumlog.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.cleaner.archiver import Archiver
 from quorumlog.raft.config import RetentionLimits
