@@ -1,0 +1,29 @@
+"""The birth id, which tells a cluster from all others of its name.
+
+It is a hash of the first membership entry, which binds node names to random directory ids. In a restored
+cluster it begins with the origin, a hash of the backup, which the nodes know before there is such an entry.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import Final
+
+from quorumlog.proto.token import BIRTH_ID_BYTES
+
+_ORIGIN_BYTES: Final = 8
+
+
+def origin_of(state: bytes) -> bytes:
+    """Return the origin of a cluster that is restored from this state."""
+    return blake2b(state, digest_size=_ORIGIN_BYTES).digest()
+
+
+def birth_id_of(origin: bytes, first_membership: bytes) -> bytes:
+    """Return a cluster's birth id. `origin` is empty unless it was restored."""
+    return origin + blake2b(first_membership, digest_size=BIRTH_ID_BYTES).digest()[len(origin) :]
+
+
+def may_be_same(one: bytes, other: bytes) -> bool:
+    """Say whether two nodes can be of one cluster. Each is a birth id, an origin, or empty."""
+    return one.startswith(other) or other.startswith(one)
