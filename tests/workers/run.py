@@ -152,7 +152,9 @@ class _Run:
         """Return how many records are not committed."""
         program = self._program
         group = self._client.describe_group(self._ledger.name, consistency="linearizable")
-        if program.kind == "queue":  # its lag includes gaps until the leader has settled them
+        if (
+            program.kind == "queue" and group.partitions
+        ):  # its lag includes gaps until the leader has settled them
             unfinished = self._values - {call.value for call in [*self._ledger.finished]}
             return min(group.lag, len(unfinished)) or group.lag
         offsets = {place.partition: offset for place, offset in group.offsets.items()}
@@ -165,6 +167,8 @@ class _Run:
     # The oracle.
 
     def _judge(self) -> None:
+        if self._worker.errors:
+            raise self._worker.errors[0]
         finished = Counter(call.value for call in self._ledger.finished)
         _refuse("committed, but no handler finished", self._values - finished.keys())
         _refuse("delivered, but redacted", finished.keys() - self._values)

@@ -37,7 +37,14 @@ class Fatal(Exception):
     """A handler has failed, and the program ends."""
 
 
-_STOPS = (Fatal, SystemExit, KeyboardInterrupt, asyncio.CancelledError)
+# What a program may end with, beside Fatal, once it is stopping.
+_RAISED = {
+    "sys.exit": SystemExit,
+    "Ctrl-C": KeyboardInterrupt,
+    "cancel": asyncio.CancelledError,
+    "close": ClientClosed,
+    "client close": ClientClosed,
+}
 
 
 class Worker:
@@ -46,6 +53,7 @@ class Worker:
     def __init__(self, program: Program, ledger: Ledger, address: str, rebalance: Callable[[], None]) -> None:
         """`rebalance` starts the second member."""
         self.left: Future[None] = Future()  # done when it has left its group, although a handler may hang
+        self.errors: list[BaseException] = []  # that it must not raise
         self.released = threading.Event()  # ends a handler that hangs
         self.in_flight: set[int] = set()  # the values that it received last
         self._program = program
@@ -54,6 +62,7 @@ class Worker:
         self._rebalance = rebalance
         self._store = SqlOffsets(ledger.connect) if program.kind == "SqlOffsets" else None
         self._counts = itertools.count(1)
+        self._expected = Fatal, _RAISED.get(program.stop, Fatal)
         self._is_stopping = False
         self._is_closed_outside = False
 
@@ -61,27 +70,29 @@ class Worker:
         """Run the program on this thread."""
         self._thread_id = threading.get_ident()
         if self._program.is_async:
-            asyncio.run(self._leaving(self._main()))
+            asyncio.run(self._on_loop())
         else:
             _complete(self._leaving(self._main()))
+
+    async def _on_loop(self) -> None:
+        self._loop, self._task = asyncio.get_running_loop(), asyncio.current_task()
+        await self._leaving(self._main())
+        if self._is_closed_outside:
+            await self._closer
 
     async def _leaving(self, work: Coroutine[Any, Any, None], *, is_outside: bool = False) -> None:
         try:
             await work
         except BaseException as error:  # noqa: BLE001 - the oracle reports it
-            is_expected = isinstance(error, _STOPS) and self._is_stopping
-            is_expected |= isinstance(error, ClientClosed) and self._is_closed_outside
-            if (is_outside or not is_expected) and not self.left.done():
-                self.left.set_exception(error)
-        if is_outside == self._is_closed_outside and not self.left.done():
+            if is_outside or not (self._is_stopping and isinstance(error, self._expected)):
+                self.errors.append(error)
+        if is_outside == self._is_closed_outside:
             self.left.set_result(None)
 
     # Ways of closing.
 
     async def _main(self) -> None:
         closing = self._program.closing
-        if self._program.is_async:
-            self._loop, self._task = asyncio.get_running_loop(), asyncio.current_task()
         self._client = (AsyncClient if self._program.is_async else Client)(self._address)
         async with AsyncExitStack() as blocks:
             if "client.close()" not in closing:
@@ -92,7 +103,7 @@ class Worker:
             closed = self._client if "client.close()" in closing else self._reader
             try:
                 await self._read()
-            except _STOPS:
+            except self._expected:
                 if not closing.startswith("except"):
                     raise
                 if self._program.stop == "cancel":
@@ -102,8 +113,6 @@ class Worker:
                     await _done(closed.close())
             if closing.startswith("except, then"):
                 await _done(closed.close())
-        if self._is_closed_outside and self._program.is_async:
-            await self._closer
 
     async def _enter(self, blocks: AsyncExitStack, manager: Any) -> Any:
         """Begin a `with` block."""
