@@ -27,6 +27,7 @@ from quorumlog.node.service.services import services_of
 from quorumlog.node.tracing.activation import tracer_of
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
+from quorumlog.storage.files import locked_directory
 from quorumlog.storage.keyring import NO_KEYS, BadKeys, Keyring
 from quorumlog.storage.log import Log, LogOptions
 
@@ -54,6 +55,11 @@ async def assemble(
     """
     keyring = await _load_keys(config)
     entrance = entrance or Network(config)
+    with locked_directory(config.data):  # `node-id` is read or written before the log takes its own lock
+        return _assemble(config, make, entrance, keyring)
+
+
+def _assemble(config: Config, make: MakeConsensus | None, entrance: Entrance, keyring: Keyring) -> Node:
     certificates, address = entrance.certificates, entrance.address
     directory = open_directory(config.data, config.node_id, config.cluster)
     log = _open_log(config, directory)

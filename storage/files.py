@@ -15,14 +15,14 @@ import errno
 import fcntl
 import mmap
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Protocol
 
 from quorumlog.proto.checksum import Buffer
-from quorumlog.storage.errors import SyncFailed
+from quorumlog.storage.errors import Locked, SyncFailed
 from quorumlog.storage.platform import PLATFORM, Platform
 from quorumlog.storage.stamp import NO_STAMP, Stamp, stamp_of
 
@@ -341,6 +341,23 @@ def _flock(descriptor: int, ignored: frozenset[int]) -> None:
 
 def _open_directory(path: Path) -> int:
     return os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+
+
+@contextlib.contextmanager
+def locked_directory(path: Path) -> Iterator[None]:
+    """Hold a lock on a directory, made if need be, without a file in it. Raises Locked, OSError."""
+    OsFiles().make_directory(path)
+    descriptor = _open_directory(path)
+    try:
+        try:
+            _flock(descriptor, _CANNOT_LOCK_ERRORS)
+        except BlockingIOError:
+            raise Locked(f"{path}: another process has it open") from None
+        yield
+    finally:
+        with contextlib.suppress(OSError):  # a process that was forked meanwhile has the descriptor, too
+            fcntl.flock(descriptor, fcntl.LOCK_UN)
+        os.close(descriptor)
 
 
 def write_all(file: File, data: Buffer, position: int) -> None:

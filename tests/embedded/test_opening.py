@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import gc
 import os
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -138,3 +140,28 @@ def test_a_dropped_log_lets_its_directory_go(path: Path) -> None:
         return True
 
     eventually(opened, "the directory can be opened again")
+
+
+def test_a_new_directory_is_locked_before_it_gets_an_identity(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise two programs each write one, and the log that the first has made fits no longer."""
+    rename, outcomes = OsFiles.rename, []
+
+    def open_again() -> None:
+        try:
+            asyncio.run(quorumlog.open_async(tmp_path).connect())
+        except QuorumlogError as error:
+            outcomes.append(type(error))
+
+    def race(files: OsFiles, source: Path, target: Path) -> None:
+        monkeypatch.undo()
+        other = threading.Thread(target=open_again)
+        other.start()
+        other.join()
+        rename(files, source, target)
+
+    monkeypatch.setattr(OsFiles, "rename", race)
+    with quorumlog.open(tmp_path) as log:
+        log.create_topic("orders")
+    assert outcomes == [DirectoryLocked]
