@@ -24,7 +24,7 @@ LOOK_S: Final = 5.0  # between two looks for new partitions of the source
 _NEW_CLUSTER_S: Final = 0.05
 _RECORDS_AT_ONCE: Final = 10_000
 # Not `max_record_bytes`: it may be lower than the size of older records.
-_SETTINGS: Final = ("cleanup", "retention_ms", "retention_bytes", "retention_records")
+_SETTINGS: Final = ("cleanup", "retention_ms", "retention_bytes", "retention_records", "key_guards")
 _COMPACTION: Final = ("min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms")
 
 
