@@ -88,7 +88,11 @@ async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition,
     if (options.to is None) == (options.from_file is None):
         raise UnknownOption("give either --to or --from-file", hint="see quorumlog group seek --help")
     if options.from_file is not None:
-        return _read(options.from_file)
+        offsets = _read(options.from_file)
+        topics = options.topics or {place.topic for place in offsets}
+        if missing := sorted(set(topics) - {place.topic for place in offsets}):
+            raise UnknownOption(f"--topic: the file has no offset of {', '.join(missing)}")
+        return {place: offset for place, offset in offsets.items() if place.topic in topics}
     where = parse_offset(options.to, "--to")
     if where.end is not None:
         raise UnknownOption(f"--to: expected one place, got {options.to!r}")

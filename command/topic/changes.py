@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -19,6 +20,9 @@ from quorumlog.command.terminal.output import counted, lasting, print_structured
 
 if TYPE_CHECKING:
     from quorumlog.client.describe import Topic
+    from quorumlog.command.shell.offset_range import Bound
+
+_CLOCK_SKEW = dt.timedelta(minutes=1)  # a script may have read the time on another host
 
 LIMITS = click.option(
     "-c",
@@ -144,21 +148,35 @@ async def add_partitions(options: Options) -> int:
 @click.option("--partition", type=whole(0, MAX_INT32), metavar="N", help="only this partition (default: all)")
 def trim(options: Options) -> int:
     """Delete the old records of a topic. No one can read them any more, at once."""
-    code = declined(options, f"trimming {options.topic}", f"delete the records before {options.before}")
-    return run(_trim, options) if code is None else code
+    before = _trim_point(options.before)
+    shown = (
+        before.astimezone().isoformat(" ", "seconds") if isinstance(before, dt.datetime) else options.before
+    )
+    code = declined(options, f"trimming {options.topic}", f"delete the records before {shown}")
+    return run(partial(_trim, before), options) if code is None else code
 
 
-async def _trim(options: Options) -> int:
+def _trim_point(text: str) -> Bound:
+    """Parse --before. A future time is refused: @20200101120000, read as milliseconds, would delete all."""
     from quorumlog.command.shell.offset_range import parse_range
 
+    now = dt.datetime.now(dt.UTC)
     try:
-        before = parse_range(options.before, dt.datetime.now(dt.UTC))
+        before = parse_range(text, now)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--before") from None
     if before.end is not None:
-        raise click.BadParameter(f"expected one place, got {options.before!r}", param_hint="--before")
+        raise click.BadParameter(f"expected one place, got {text!r}", param_hint="--before")
+    if isinstance(before.start, dt.datetime) and before.start > now + _CLOCK_SKEW:
+        problem = f"{text} is {before.start.isoformat(' ', 'seconds')}, in the future"
+        advice = "write a time as @2025-01-31T12:00, or `end` to delete all records"
+        raise click.BadParameter(f"{problem}: {advice}", param_hint="--before")
+    return before.start
+
+
+async def _trim(before: Bound, options: Options) -> int:
     async with client_of(options) as client:
-        topic = await client.trim_topic(options.topic, before.start, partition=options.partition)
+        topic = await client.trim_topic(options.topic, before, partition=options.partition)
     if not print_structured(topic, options.output):
         say(f"{topic.name}: {counted(topic.records, 'record')} left")
     return 0
