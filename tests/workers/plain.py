@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
-from quorumlog.client import Client, SqlOffsets
+from quorumlog.client import AlreadyDone, Client, SqlOffsets
 from tests.workers.ledger import Call, Ledger
 from tests.workers.program import Program
 
@@ -39,7 +40,7 @@ def work_plainly(
             while len(calls) < count and (job := queue.next_job()):
                 call = handle(job)
                 if program.has_results:
-                    with client.transaction() as transaction:
+                    with suppress(AlreadyDone), client.transaction() as transaction:
                         transaction.send(ledger.name, call.result)
                         transaction.ack(job)
                 else:

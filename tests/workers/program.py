@@ -56,6 +56,12 @@ class Program:
         return self.kind in ("SqlOffsets", "processor", "process") or self.reading == "transaction"
 
     @property
+    def times_out(self) -> bool:
+        """Does only the queue's timeout free the job that hangs? After close(), a `with` block keeps it."""
+        keeps_job = self.reading == "handler" or self.stop == "close"
+        return (self.kind, self.handler) == ("queue", "hanging") and keeps_job
+
+    @property
     def is_batched(self) -> bool:
         return _is_batched(self.kind, self.reading)
 

@@ -131,7 +131,7 @@ class _Run:
             ledger.create_tables()
         elif program.has_results:
             self._client.create_topic(ledger.name)
-        if (program.kind, program.reading, program.handler) == ("queue", "handler", "hanging"):
+        if program.times_out:
             with self._client.queue(ledger.topic, group=ledger.name):
                 self._client.configure_group(ledger.name, handler_timeout_ms=_HANDLER_TIMEOUT_MS)
 
@@ -190,9 +190,9 @@ class _Run:
         """Return the values that may be handled twice: see docs/how-to/shutdown.md."""
         program, last = self._program, self._worker.in_flight
         everything = {call.value for call in self._ledger.finished if call.member == "worker"}
+        if program.times_out:
+            return self._values  # on a busy machine, any job can exceed the short timeout
         if program.reading == "handler":
-            if program.kind == "queue" and program.handler == "hanging":
-                return self._values  # on a busy machine, any job can exceed the short timeout
             return set() if program.stop in ("idle", "close", "close in the handler") else everything
         if program.kind == "queue":
             return last if program.stop == "cancel" else set()

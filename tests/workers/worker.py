@@ -19,7 +19,7 @@ from concurrent.futures import Future
 from contextlib import AsyncExitStack, suppress
 from typing import Any
 
-from quorumlog.client import AsyncClient, Client, ClientClosed, RecordBatch, SqlOffsets
+from quorumlog.client import AlreadyDone, AsyncClient, Client, ClientClosed, RecordBatch, SqlOffsets
 from tests.workers.ledger import Call, Ledger
 from tests.workers.program import Program
 
@@ -200,6 +200,7 @@ class Worker:
     async def _acknowledge(self, job: Any, call: Call) -> None:
         if self._program.reading == "transaction":
             async with AsyncExitStack() as block:
+                block.enter_context(suppress(AlreadyDone))  # after a timeout
                 transaction = await self._enter(block, self._client.transaction())
                 transaction.send(self._ledger.name, call.result)
                 transaction.ack(job)
