@@ -106,5 +106,7 @@ def _check_acks(value: object) -> None:
 def _unknown(name: str, plain: str, valid: list[str]) -> UnknownOption:
     if plain in INSTEAD:
         return UnknownOption(f"{name}: there is no such option: {INSTEAD[plain]}")
+    if plain == "client_id":
+        return UnknownOption(f"{name}: give it to the client: Client(servers, client_id='billing')")
     (nearest,) = difflib.get_close_matches(plain, valid, n=1, cutoff=0.0)
     return UnknownOption(f"{name}: there is no such option; did you mean {nearest}?")

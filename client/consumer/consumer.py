@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
+import sys
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
 from functools import partial
 from types import TracebackType
@@ -32,6 +34,8 @@ from quorumlog.client.consumer.starts import EARLIEST, LATEST, Moment, Start, pa
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 
+log = logging.getLogger("quorumlog.client")
+
 _Taken = TypeVar("_Taken")
 
 PARTITIONS_NAMED = 5  # in the repr() of a consumer
@@ -56,6 +60,8 @@ def _checked(topics: Iterable[TopicChoice], options: ConsumerOptions) -> tuple[T
         if chosen:  # else subscribe() names them
             options.in_group(chosen)
         return chosen
+    if options.commit in ("manual", "before"):
+        log.warning("commit=%r has no effect without a group: give the consumer group=, too", options.commit)
     if any(isinstance(each, re.Pattern) for each in chosen):
         raise errors.UnknownOption("a regular expression for topics: give the consumer a group, too")
     return tuple(map(topic_name, chosen))
@@ -73,7 +79,10 @@ def _membership(
     group_reading = GroupReading(core, reading.follow, in_group.told_of_gap)
     partitions = partial(MemberPartitions, connection, in_group, group_reading, wake)
     join = service_pb2.MemberJoin(settings=options.group_settings)
-    return Membership(connection, in_group, join, partitions, wake)
+    membership = Membership(connection, in_group, join, partitions, wake)
+    membership.progress = core.handover.progress
+    reading.tolerate(membership.tolerates)
+    return membership
 
 
 class AsyncConsumer(Surface, Generic[K, V]):
@@ -106,6 +115,8 @@ class AsyncConsumer(Surface, Generic[K, V]):
         self._started = False
         self._closed = False
         self._tracing = connection.tracing
+        self._before_end: Callable[[], Awaitable[None]] | None = None  # process() commits finished work
+        self._many_bytes = sys.maxsize  # getmany() unpacks no further response after so many
 
     def __repr__(self) -> str:
         core = self._core
@@ -179,6 +190,8 @@ class AsyncConsumer(Surface, Generic[K, V]):
         await self._end()
 
     async def _end(self) -> None:
+        if self._before_end is not None:
+            await self._before_end()
         if self._membership is not None:
             if self._core.handover.lacks_progress and (count := self._group.unprocessed):
                 warn_of_no_progress(count)
@@ -220,7 +233,9 @@ class AsyncConsumer(Surface, Generic[K, V]):
         Without `timeout_ms` it waits up to 500 ms if nothing has been fetched yet; with 0 it never waits.
         """
         deadline = Deadline.after(timeout_s(WAIT_MS if timeout_ms is None else timeout_ms))
-        records = await self._taken(partial(self._core.take, count_of(max_records)), deadline)
+        records = await self._taken(
+            partial(self._core.take, count_of(max_records), self._many_bytes), deadline
+        )
         self._core.handover.given = records or None
         return self._core.handover.copy_of(records)
 
@@ -339,8 +354,13 @@ class AsyncConsumer(Surface, Generic[K, V]):
 
         Raises GroupFenced if another consumer has one of the partitions now.
         """
+        if offsets is not None and not hasattr(offsets, "items"):
+            expected = "{(topic, partition): next offset}, or nothing for all records that were returned"
+            raise errors.WrongType(f"offsets: expected {expected}, got {type(offsets).__name__}")
         await self._settled()
         chosen = None if offsets is None else {parse_partition(each): end for each, end in offsets.items()}
+        if self._membership is not None:
+            self._membership.asked()  # a program that commits is not stalled
         await self._group.commit(chosen)
 
     async def committed(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int | None]:
@@ -398,7 +418,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
             await self.start()
         self._core.handover.given = None  # the user comes back: what was given is done
         if self._membership is not None:
-            self._membership.asked()
+            await self._membership.turn()
         began_ns = 0 if self._tracing is None else time.time_ns()
         while True:
             self._check_open()

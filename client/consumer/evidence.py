@@ -19,6 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import fields
 from enum import Enum
 from itertools import chain
+from operator import length_hint
 from typing import Any, SupportsIndex, TypeVar
 
 from quorumlog.client.base.records import Record, RecordBatch
@@ -49,16 +50,17 @@ class Ending(Enum):
 class Traversal:
     """How far the program has gone through a batch of `size` records."""
 
-    __slots__ = ("_indexed", "_is_finished", "_size")
+    __slots__ = ("_indexed", "_is_finished", "_items", "_size")
 
     def __init__(self, size: int) -> None:
         self._size = size
         self._is_finished: bool | None = None  # of the latest iteration; None: there was none
         self._indexed: set[int] = set()
+        self._items: Iterator[Any] = iter(())  # of the latest iteration
 
     def over(self, items: Iterator[_Item]) -> Iterator[_Item]:
         """Return an iterator that notes its end, without a Python call for each item."""
-        self._is_finished = False
+        self._is_finished, self._items = False, items
         return chain(items, self._finish())
 
     def _finish(self) -> Iterator[Any]:
@@ -71,6 +73,11 @@ class Traversal:
             self._indexed.update(range(self._size)[index])
         else:
             self._indexed.add(index.__index__() % self._size)
+
+    @property
+    def progress(self) -> tuple[int, int]:
+        """A value that changes as the program goes through the records."""
+        return length_hint(self._items), len(self._indexed)
 
     @property
     def is_untouched(self) -> bool:

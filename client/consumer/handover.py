@@ -100,6 +100,14 @@ class Handover(Generic[K, V]):
         self._traversal = Traversal(len(batch))
         return TraversedBatch.of(batch, self._traversal)
 
+    def watch(self, traversal: Traversal) -> None:
+        """Note how the program goes through a batch that is not made here."""
+        self._traversal = traversal
+
+    def progress(self) -> object:
+        """Return a value that changes as the program takes records from here, or goes through a batch."""
+        return len(self.records), None if self._traversal is None else self._traversal.progress
+
     def conclude(self, ending: Ending) -> None:
         """The program stops: `given` is done if there is evidence for that. Only the first call counts."""
         given, is_concluded, self._is_concluded = self.given, self._is_concluded, True

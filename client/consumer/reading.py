@@ -74,6 +74,10 @@ class Reading(Generic[K, V]):
             partitions += await self.locator.partitions_of(topic, deadline)
         await self.assign(partitions, deadline)
 
+    def tolerate(self, tolerates: Callable[[str, Exception], bool]) -> None:
+        """Keep the errors of a topic from the user, if this function says so."""
+        self._fetching.tolerates = tolerates
+
     async def settled(self) -> None:
         """Return when the partitions and their first offsets are known."""
         while self._replacing:

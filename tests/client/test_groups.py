@@ -487,6 +487,18 @@ async def test_without_a_group_there_is_nothing_to_commit(log: AsyncEmbeddedLog)
             await consumer.assign([ONE])
 
 
+async def test_misplaced_arguments_are_explained(
+    log: AsyncEmbeddedLog, caplog: pytest.LogCaptureFixture
+) -> None:
+    with pytest.raises(UnknownOption, match="give it to the client"):
+        log.consumer("one", client_id="billing")  # type: ignore[call-arg]
+    log.consumer("one", commit="manual")
+    assert "commit='manual' has no effect without a group" in caplog.text
+    async with log.consumer("one", group="billing", commit="manual") as consumer:
+        with pytest.raises(WrongType, match=r"expected \{\(topic, partition\): next offset\}.*got Record"):
+            await consumer.commit(await consumer.getone())  # type: ignore[arg-type]
+
+
 async def test_operators_see_and_change_groups(log: AsyncEmbeddedLog) -> None:
     assert await log.list_groups() == []
     with pytest.raises(UnknownGroup):

@@ -30,6 +30,8 @@ _TURNS = 32
 _HOLD_STREAM_S = 10.0
 # A stream that was open for so long had worked, even if no record came: its loss is a new failure.
 _WORKED_S = 1.0
+# Between the attempts at a topic that a group is about to lose. Each denial is a line in the audit log.
+_TOLERATED_S = 2.0
 
 
 class Fetching:
@@ -52,6 +54,8 @@ class Fetching:
         self.room = asyncio.Event()  # set while readers may fetch more
         self.room.set()
         self.turns = asyncio.Semaphore(_TURNS)
+        # Says of a topic and an error that the user is not to get it: the reader tries until it is stopped.
+        self.tolerates: Callable[[str, Exception], bool] = lambda topic, error: False
 
 
 class Reader:
@@ -82,6 +86,10 @@ class Reader:
             except QuorumlogError as error:
                 if isinstance(error, errors.OffsetOutOfRange) and cursor.begin_later(error.earliest):
                     cursor.token = cursor.token.merged(error.token)
+                    continue
+                if self._fetching.tolerates(cursor.topic, error):
+                    await asyncio.sleep(_TOLERATED_S)
+                    is_renewed = False
                     continue
                 opened_s, self._opened_s = self._opened_s, math.inf
                 worked = max(opened_s, began_s) + _WORKED_S <= time.monotonic()

@@ -19,9 +19,9 @@ from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.retries import Backoff
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.group.options import GroupOptions
-from quorumlog.client.consumer.group.stream import MemberStream
+from quorumlog.client.consumer.group.stream import LATE_S, MemberStream
 from quorumlog.client.consumer.group.subscription import Subscription, TopicChoice
-from quorumlog.proto import service_pb2
+from quorumlog.proto import entry_pb2, service_pb2
 
 log = logging.getLogger("quorumlog.client")
 
@@ -34,6 +34,11 @@ _LEAVE_S: Final = 5.0
 _LOOK_S: Final = 0.02  # for a stream to leave by
 _LOOK_FOR_TOPICS_S: Final = 10.0  # that match a regular expression
 _TURN_S: Final = 0.05  # a program that never waits lets the event loop have a turn so often
+# While a heartbeat is overdue a turn waits for it: a share of the time since the last turn, with a limit.
+_TURN_SHARE: Final = 0.1
+_TURN_S_MAX: Final = 0.5
+_READ_S: Final = 0.002  # for the event loop to read what has arrived while it was blocked
+_TICKS: Final = 10  # within a lease, to notice a blocked event loop
 
 
 class Holdings(Protocol):
@@ -102,12 +107,18 @@ class Membership(Generic[H]):
         self._asked_s = 0.0  # when the program has asked for records last
         self._is_waiting = False  # for records
         self._turned_s = 0.0
+        # Returns something else whenever the program has finished a record without a call to the event loop.
+        self.progress: Callable[[], object] = lambda: None
+        self._ticked_s = time.monotonic()
+        self._last_block = 0.0, 0.0  # of the event loop: when it ended, and its seconds
+        self._closing = asyncio.Lock()
 
     async def start(self) -> None:
         """Join the group. Raises UnknownTopic, PermissionDenied, Timeout, ..."""
         try:
             await self._subscription.check()
             self._staying = self._begin(self._stay())
+            self._begin(self._tick())
             self._begin(self._beat())
             self._begin(self._follow_news())
             self._begin(self._look_for_topics())
@@ -130,12 +141,16 @@ class Membership(Generic[H]):
         with contextlib.suppress(errors.Unavailable):  # the next stream begins with them
             await self._stream.subscribe(self._join())
 
+    def tolerates(self, topic: str, error: Exception) -> bool:
+        """Say whether the reader of a topic waits after this error until the leader takes the topic away."""
+        return self._subscription.tolerates(topic, error)
+
     def check(self) -> None:
         """Raise why the membership has ended, if it has. Nothing more is read after the lease."""
         if self._failure is not None:
             raise self._failure
         if self.holdings and time.monotonic() > self._stream.alive_s + self._lease_s:
-            log.warning("group %s: the leader does not answer: another consumer goes on", self._options.group)
+            self._warn_of_lost_lease(self._own_fault(self._stream.alive_s) or "the leader does not answer")
             self._stream.break_off()  # the next one says that it has nothing
             self.holdings.stop()
             self._begin(self.holdings.lose())
@@ -144,8 +159,11 @@ class Membership(Generic[H]):
         """Let heartbeats go out beside a program that never waits."""
         self._asked_s = now_s = time.monotonic()
         if now_s > self._turned_s + _TURN_S:
-            self._turned_s = now_s
+            until_s = now_s + min((now_s - self._turned_s) * _TURN_SHARE, _TURN_S_MAX)
             await asyncio.sleep(0)
+            while self._stream.alive_s + self._stream.heartbeat_s < time.monotonic() < until_s:  # noqa: ASYNC110
+                await asyncio.sleep(2 * _READ_S)
+            self._turned_s = time.monotonic()
 
     def asked(self) -> None:
         """Note that the program asks for records."""
@@ -162,16 +180,18 @@ class Membership(Generic[H]):
             self.asked()
 
     async def close(self) -> None:
-        """Commit what is done, give everything back and leave."""
-        if self._is_closed:
-            return
-        self._is_closed = True
-        try:
-            async with asyncio.timeout(_LEAVE_S):
-                await self._leave()
-        except (QuorumlogError, TimeoutError) as error:
-            log.debug("group %s: leaving: %s", self._options.group, error)
-        self._end()
+        """Commit what is done, give everything back and leave. A second caller waits for the first."""
+        async with self._closing:
+            if self._is_closed:
+                return
+            self._is_closed = True
+            try:
+                async with asyncio.timeout(_LEAVE_S):
+                    await self._leave()
+            except (QuorumlogError, TimeoutError) as error:
+                log.debug("group %s: leaving: %s", self._options.group, error)
+            finally:
+                self._end()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _leave(self) -> None:
@@ -200,7 +220,7 @@ class Membership(Generic[H]):
         while not self._has_left and self._failure is None:
             began_s = time.monotonic()
             try:
-                await self._stream.run(self._join())
+                await self._run_stream()
             except QuorumlogError as error:
                 log.debug("group %s: %s", self._options.group, error)
                 if not await self._survives(error):
@@ -212,9 +232,26 @@ class Membership(Generic[H]):
                 failures = 1 if time.monotonic() - began_s > _RETURN.most_s else failures + 1
                 await asyncio.sleep(_RETURN.pause_s(failures, self._connection.random))
 
+    async def _run_stream(self) -> None:
+        """Run one stream. A denial is raised only if no fewer topics can be asked for."""
+        join, joins = self._join(), self._stream.joins
+        try:
+            await self._stream.run(join)
+        except errors.PermissionDenied:
+            # Only the leader keeps the pattern of a queue from matching the queue's own dead letters.
+            with_patterns = join.kind != entry_pb2.GROUP_QUEUE
+            with contextlib.suppress(errors.PermissionDenied):  # it may not even list topics
+                await self._subscription.narrow(with_patterns=with_patterns, is_new=not self._stream.joins)
+            following = self._join()
+            is_same = (following.topics, following.globs) == (join.topics, join.globs)
+            if is_same and self._stream.joins == joins:
+                raise
+
     async def _survives(self, error: QuorumlogError) -> bool:
         """Return whether to go on after a stream has ended with an error."""
         if isinstance(error, errors.UnknownMember):
+            if self.holdings and (fault := self._own_fault(time.monotonic() - self._lease_s)):
+                self._warn_of_lost_lease(fault)
             await self.holdings.lose()
             self._uuid = _drawn(self._connection)  # another member from now on
             if error.metadata.get("event") != "replaced":
@@ -246,15 +283,20 @@ class Membership(Generic[H]):
         """Say that the process is alive, commit what is done, and notice when no answer comes."""
         beat_s = committed_s = time.monotonic()
         interval_s = self._options.commit_interval_ms / 1000
+        progress = self.progress()
         while self._failure is None:
             next_s = min(beat_s + self._stream.heartbeat_s, committed_s + interval_s)
             await asyncio.sleep(max(next_s - time.monotonic(), 0.0))
             now_s = time.monotonic()
             try:
-                self.check()
                 if now_s >= beat_s + self._stream.heartbeat_s:
-                    beat_s = now_s
+                    beat_s, before, progress = now_s, progress, self.progress()
+                    if progress != before:
+                        self._asked_s = now_s
                     await self._stream.beat(0.0 if self._is_waiting else now_s - self._asked_s)
+                if now_s > next_s + LATE_S:  # the answer that renews the lease may be unread
+                    await asyncio.sleep(_READ_S)
+                self.check()
                 if now_s >= committed_s + interval_s:
                     committed_s = now_s
                     await self.holdings.beat()
@@ -274,6 +316,33 @@ class Membership(Generic[H]):
     async def _follow_news(self) -> None:
         while True:
             await self.holdings.follow(await self._news.get(), self._begin)
+
+    # A blocked event loop.
+
+    async def _tick(self) -> None:
+        while True:
+            self._ticked_s = time.monotonic()
+            await asyncio.sleep(self._lease_s / _TICKS)
+            self._note_block()
+
+    def _note_block(self) -> None:
+        now_s = time.monotonic()
+        if now_s - self._ticked_s > self._stream.heartbeat_s:
+            self._last_block = now_s, now_s - self._ticked_s
+
+    def _own_fault(self, since_s: float) -> str:
+        """Return what has kept this process from sending heartbeats since that time, or ""."""
+        self._note_block()
+        ended_s, seconds = self._last_block
+        if not seconds or ended_s < since_s:
+            return ""
+        return (
+            f"the event loop was blocked, or the process paused, for about {seconds:.1f} s (move blocking "
+            "calls to a thread, take fewer records at a time, or raise session_timeout_ms)"
+        )
+
+    def _warn_of_lost_lease(self, why: str) -> None:
+        log.warning("group %s: %s: another consumer goes on", self._options.group, why)
 
     # Tasks.
 

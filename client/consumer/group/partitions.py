@@ -19,6 +19,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.group.options import Claim, GroupOptions, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.reading import GroupReading
 from quorumlog.client.consumer.group.stream import MemberStream
+from quorumlog.client.consumer.group.subscription import why_unreadable
 from quorumlog.proto import service_pb2
 from quorumlog.proto.token import Token
 
@@ -28,6 +29,7 @@ pb = service_pb2
 
 _LOOK_S: Final = 0.02  # at a record that the user still works on
 _CLAIM_AGAIN: Final = Backoff(first_s=0.2, most_s=5.0)  # in the program's own database
+_ASSIGNING_S: Final = 3.0  # a leader gathers members for up to two seconds before it assigns partitions
 _SOUGHT: Final = re.compile(r"sought:([0-9]+)")  # the commit metadata that the leader leaves at a seek
 
 _Grant = service_pb2.GroupOffset
@@ -127,6 +129,29 @@ class MemberPartitions:
     def _read(self) -> Collection[TopicPartition]:
         """The partitions whose positions count: none between a fenced save and the rewind."""
         return () if self._is_undone else self._reading.partitions & self._grants.keys()
+
+    def _is_read(self, partition: TopicPartition) -> bool:
+        return not self._is_undone and partition in self._grants and partition in self._reading.partitions
+
+    async def is_idle(self) -> bool:
+        """Have the leader confirm that no record is on its way to this consumer. Raises Unavailable."""
+        request = pb.DescribeGroupRequest(group=self.options.group, consistency=pb.CONSISTENCY_LINEARIZABLE)
+        partitions = (await self._connection.call(request)).partitions
+        since_s = asyncio.get_running_loop().time() - self._stream.joined_s
+        if not self._stream.is_open or (not partitions and since_s < _ASSIGNING_S):
+            return False
+        # A member that died with the last leader keeps its partitions for a whole lease under the new one.
+        held_s = self.options.session_timeout_ms / 1000 + _ASSIGNING_S if self._stream.joins > 1 else 0.0
+        for each in partitions:
+            partition = TopicPartition(each.topic, each.partition)
+            if max(each.offset, each.start) >= each.end or each.HasField("stopped_at"):
+                continue
+            if each.member_id == self._stream.member_id:
+                if not self._is_read(partition) or self._reading.fetched(partition) < each.end:
+                    return False
+            elif since_s < max(held_s, 0.0 if each.member_id else _ASSIGNING_S):
+                return False
+        return True
 
     # Coming and going.
 
@@ -234,7 +259,7 @@ class MemberPartitions:
     def _abandon(self, partitions: Iterable[TopicPartition]) -> None:
         """Take note of partitions whose records the user has got, and can commit no more."""
         if self.options.commit == "manual":
-            read = [partition for partition in partitions if partition in self._read]
+            read = [partition for partition in partitions if self._is_read(partition)]
             self._abandoned |= {
                 partition
                 for partition in read
@@ -390,10 +415,47 @@ class MemberPartitions:
 
     # Transactions with the offsets of this consumer.
 
-    def for_transaction(self) -> service_pb2.GroupCommit | None:
-        """Return a commit of everything that the user has got; None: nothing is new. Raises GroupFenced."""
-        self._check_abandoned()
-        offsets = {partition: self._reading.position(partition) for partition in self._read}
+    def committed_under(self, fences: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
+        """Return the committed offsets of the partitions that it still reads by these grants."""
+        return {
+            partition: self._committed[partition]
+            for partition, fence in fences.items()
+            if self._is_read(partition) and self._grants[partition].granted_at == fence
+        }
+
+    def may_keep(self, fences: Mapping[TopicPartition, int]) -> bool:
+        """Say whether it still has all these grants, and is asked to give none of them back."""
+        return len(self.committed_under(fences)) == len(fences) and self._returning.keys().isdisjoint(fences)
+
+    async def can_read(self, fences: Mapping[TopicPartition, int]) -> bool:
+        """Say whether the topics of these grants still exist and may be read. Raises Unavailable."""
+        if len(self.committed_under(fences)) < len(fences):
+            return False
+        for topic, topic_id in {each.topic: self._grants[each].topic_id for each in fences}.items():
+            if await why_unreadable(self._connection, topic, topic_id):
+                return False
+        return True
+
+    def positions_in(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the offset behind the last record that the user has got, in those of these that it reads."""
+        return {each: self._reading.position(each) for each in partitions if self._is_read(each)}
+
+    def rewind(self, partitions: Iterable[TopicPartition]) -> None:
+        """Give the user the uncommitted records of these again."""
+        for partition, position in self.positions_in(partitions).items():
+            if position != self._committed[partition]:
+                self._reading.go_back(partition, self._committed[partition])
+
+    def for_transaction(
+        self, offsets: Mapping[TopicPartition, int] | None = None
+    ) -> service_pb2.GroupCommit | None:
+        """Return a commit of everything that the user has got; None: nothing is new. Raises GroupFenced.
+
+        `offsets`: commit these instead. The caller has just got their partitions from committed_under().
+        """
+        if offsets is None:
+            self._check_abandoned()
+            offsets = {partition: self._reading.position(partition) for partition in self._read}
         news = [each for each, offset in offsets.items() if offset != self._committed[each]]
         if not news:
             return None
@@ -413,12 +475,14 @@ class MemberPartitions:
             if offset is None:
                 continue
             self._committed[partition] = offset
-            if partition in self._read and self._reading.position(partition) < offset:
+            if self._is_read(partition) and self._reading.position(partition) < offset:
                 self._reading.go_back(partition, offset)  # it was lost meanwhile, and given again
 
     def failed(self, outcome: Callable[[], Awaitable[bool]] | None) -> None:
         """A transaction was not applied: the user gets its records again. `outcome`: it may have been."""
         self._outcome = outcome
+        if outcome is None:  # the records of lost partitions have failed with it: the next commit has none
+            self._abandoned.clear()
         for partition in list(self._read):
             offset = self._committed[partition] if outcome is None else self._reading.position(partition)
             self._reading.go_back(partition, offset)

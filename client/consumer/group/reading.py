@@ -98,6 +98,12 @@ class GroupReading:
         """Return the offset behind the last record that the user has got."""
         return self._core.position(partition)
 
+    def fetched(self, partition: TopicPartition) -> int:
+        """Return the offset behind the last record that has arrived."""
+        cursor = self._core.cursors[partition]
+        assert isinstance(cursor, Cursor), "a group reads forwards"
+        return cursor.fetched
+
     def taken(self, partition: TopicPartition) -> int:
         """Return the offset behind the last record that the user has got, or gets next."""
         return self._core.taken(partition)

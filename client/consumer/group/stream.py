@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
+from typing import Final
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
@@ -14,6 +15,8 @@ from quorumlog.client.connection.link import ProduceStream, lost, refusal
 from quorumlog.proto import service_pb2
 
 pb = service_pb2
+
+LATE_S: Final = 0.05  # a timer that fires so much too late shows that the event loop was blocked
 
 
 class MemberStream:
@@ -31,12 +34,15 @@ class MemberStream:
         self.group_id = self.member_id = 0
         self.heartbeat_s = lease_s / 3
         self.alive_s = time.monotonic()  # when the last heartbeat that was answered was sent
+        self.joins = 0  # streams that the leader has accepted
+        self.joined_s = 0.0  # when it accepted the last one, by the event loop's clock
         self._connection = connection
         self.group = group
         self._lease_s = lease_s
         self._take = take
         self._open: ProduceStream | None = None
         self._silence: asyncio.Timeout | None = None  # ends a stream on which nothing comes
+        self._timer: asyncio.TimerHandle | None = None  # makes it expire
         self._is_broken_off = False
         self._beats: deque[float] = deque()  # when those were sent that are not answered yet
         self._saying = asyncio.Lock()
@@ -53,8 +59,9 @@ class MemberStream:
         target = self._connection.endpoints.for_write(time.monotonic(), self._connection.options.route)
         stream = self._connection.open_join(target)
         try:
-            async with asyncio.timeout(self._patience_s) as silence:
+            async with asyncio.timeout(None) as silence:
                 self._silence, self._is_broken_off = silence, False
+                self._wait_for(self._patience_s)
                 joined_s = time.monotonic()
                 await stream.write(pb.MemberMessage(join=join).SerializeToString())
                 while (message := await stream.read()) is not None:
@@ -63,7 +70,8 @@ class MemberStream:
                         self._connection.good(target)
                         self.group_id, self.member_id = message.welcome.group_id, message.welcome.member_id
                         self.heartbeat_s = message.welcome.heartbeat_ms / 1000
-                        self.alive_s = joined_s
+                        self.alive_s, self.joined_s = joined_s, asyncio.get_running_loop().time()
+                        self.joins += 1
                         self._open = stream
                         self.welcome.set()
                     else:
@@ -80,7 +88,8 @@ class MemberStream:
 
     def break_off(self) -> None:
         """End the stream as if the connection had broken."""
-        self._wait_for(0.0)
+        if self._silence is not None and not self._is_broken_off:
+            self._silence.reschedule(asyncio.get_running_loop().time())
         self._is_broken_off = True
 
     async def subscribe(self, join: service_pb2.MemberJoin) -> None:
@@ -126,10 +135,20 @@ class MemberStream:
         """Half of the lease is left for another way to the leader."""
         return self._lease_s / 2
 
-    def _wait_for(self, seconds: float) -> None:
+    def _wait_for(self, seconds: float, *, may_extend: bool = True) -> None:
         """End the stream if nothing comes for so long."""
-        if self._silence is not None and not self._silence.expired() and not self._is_broken_off:
-            self._silence.reschedule(asyncio.get_running_loop().time() + seconds)
+        loop = asyncio.get_running_loop()
+        due_s = loop.time() + seconds
+
+        def expire() -> None:
+            if may_extend and loop.time() > due_s + LATE_S:  # the silence may be this process's own
+                self._wait_for(self._patience_s / 3, may_extend=False)
+            else:
+                self.break_off()
+
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = loop.call_at(due_s, expire)
 
     def _sort(self, message: service_pb2.GroupMessage) -> None:
         if message.HasField("alive"):
@@ -144,7 +163,9 @@ class MemberStream:
             self._take(message)
 
     def _end(self, stream: ProduceStream) -> None:
-        self._open = self._silence = None
+        if self._timer is not None:
+            self._timer.cancel()
+        self._open = self._silence = self._timer = None
         self._beats.clear()
         for waiting in self._commits.values():
             if not waiting.done():

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+import fnmatch
 import logging
 import re
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
 from quorumlog.client.base.arguments import shown, topic_name
-from quorumlog.client.base.errors import WrongType
+from quorumlog.client.base.errors import PermissionDenied, UnknownTopic, WrongType
 from quorumlog.client.connection.connection import Connection
 from quorumlog.proto import service_pb2
 
@@ -27,11 +29,26 @@ def check_choice(value: object) -> None:
         raise WrongType(f"topic: expected a regular expression for str, got {shown(value)}")
 
 
+async def why_unreadable(
+    connection: Connection, topic: str, topic_id: int = 0
+) -> PermissionDenied | UnknownTopic | None:
+    """Ask the leader whether this client can read a topic; None: it can. Raises Unavailable."""
+    request = service_pb2.ListOffsetsRequest(
+        topic=topic, topic_id=topic_id, consistency=service_pb2.CONSISTENCY_LINEARIZABLE
+    )
+    try:
+        await connection.call(request, to_leader=True, suggesting=False)
+    except (PermissionDenied, UnknownTopic) as error:
+        return error
+    return None
+
+
 class Subscription:
     """See the module.
 
     The cluster matches patterns, in which `*` stands for any characters. Regular expressions are matched
-    here: one that takes for ever must not hold up a node.
+    here: one that takes for ever must not hold up a node. So are patterns, once access control has
+    refused them as a whole.
     """
 
     def __init__(self, connection: Connection, topics: Sequence[TopicChoice]) -> None:
@@ -41,6 +58,9 @@ class Subscription:
         self.expressions = [topic for topic in topics if isinstance(topic, re.Pattern)]
         self._named = [text for text in texts if "*" not in text]
         self._matching: list[str] = []
+        self._denied: set[str] = set()  # they match, and this client may not read them
+        self._reported: set[str] = set()  # by tolerates()
+        self._refreshing = asyncio.Lock()
 
     @property
     def names(self) -> list[str]:
@@ -53,14 +73,49 @@ class Subscription:
             await self._connection.topics.partitions(topic, fresh=True)
         await self.refresh()
 
+    def tolerates(self, topic: str, error: Exception) -> bool:
+        """Say whether reading continues without a topic that was deleted or denied: it only matched."""
+        if topic in self._named or not isinstance(error, PermissionDenied | UnknownTopic):
+            return False
+        if topic not in self._reported:
+            self._reported.add(topic)
+            log.warning("topic %s is left out of the subscription: %s", topic, error)
+        return True
+
+    async def narrow(self, *, with_patterns: bool, is_new: bool) -> None:
+        """Leave out the matching topics that this client may not read. Raises Unavailable.
+
+        `with_patterns`: also match patterns here from now on; for a member that `is_new`, only if that
+        leaves it a topic.
+        """
+        async with self._refreshing:
+            patterns = self.patterns if with_patterns else []
+            expressions = [*self.expressions, *(re.compile(fnmatch.translate(each)) for each in patterns)]
+            await self._match(expressions, check_all=True)
+            if patterns and (self._matching or not is_new):
+                log.warning("%s: only the matching topics that this client may read are subscribed", patterns)
+                self.patterns, self.expressions = [], expressions
+
     async def refresh(self) -> bool:
         """Find the topics that match an expression; return whether they are others than before."""
-        if not self.expressions:
+        async with self._refreshing:
+            self._reported &= self._denied
+            return await self._match(self.expressions, check_all=False)
+
+    async def _match(self, expressions: Sequence[re.Pattern[str]], *, check_all: bool) -> bool:
+        """`check_all`: ask for each topic whether it may be read, not only for those denied before."""
+        if not expressions:
             return False
         # An older state could lack a topic, and its partitions would be given back.
         request = service_pb2.ListTopicsRequest(consistency=service_pb2.CONSISTENCY_LINEARIZABLE)
         names = [topic.name for topic in (await self._connection.call(request)).topics]
-        matching = list(filter(self._matches, names))
+        matching = [name for name in names if any(each.fullmatch(name) for each in expressions)]
+        denied: set[str] = set()
+        for name in [each for each in matching if check_all or each in self._denied]:
+            if (error := await why_unreadable(self._connection, name)) and self.tolerates(name, error):
+                denied.add(name)
+        self._denied = denied
+        matching = [name for name in matching if name not in denied]
         if self._matching and sum(map(len, matching)) > _NAMES_MAX:
             log.warning(
                 "%d topics match, more than a consumer can name: new ones are left out", len(matching)
@@ -68,6 +123,3 @@ class Subscription:
             return False
         before, self._matching = self._matching, matching
         return matching != before
-
-    def _matches(self, name: str) -> bool:
-        return any(each.fullmatch(name) for each in self.expressions)
