@@ -296,7 +296,8 @@ class AsyncClient(AsyncAdmin):
     ) -> AsyncProcessor[K, V]:
         """Return a processor: see AsyncProcessor. Other arguments: see consumer() and producer().
 
-        `idle_ms`: end when no record has come for so long; None: never. `max_records`: in one step.
+        `idle_ms`: end when no record has come for so long, but not during an outage; None: never.
+        `max_records`: in one step.
         """
         count = arguments.whole_number("max_records", max_records, 1, arguments.INT64_MAX)
         consumer: AsyncConsumer[K, V] = self.consumer(
@@ -331,11 +332,12 @@ class AsyncClient(AsyncAdmin):
 
         `results.send()` writes records together with the offsets, so each record has its results once,
         whatever dies; a failed attempt writes nothing. A plain function runs in a thread. What a handler does
-        elsewhere may be done again.
+        elsewhere may be done again. Finished records are committed every second, before a rebalance, and when
+        the call ends.
         `concurrency`: so many handlers at a time; records with the same key stay in order.
         `attempts`: at a record whose handler raises; then it goes to the topic `dead_letters`, or without one
-        the error ends the call.
-        `idle_ms`: end when no record has come for so long. Others: see consumer().
+        the error ends the call. So does a record whose results the cluster refuses.
+        `idle_ms`: end when no record has come for so long, but not during an outage. Others: see consumer().
         """
         handling = Handling(handler, concurrency, attempts, dead_letters)
         if dead_letters is not None:

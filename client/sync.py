@@ -1690,7 +1690,8 @@ class Client(Admin):
     ) -> Processor[K, V]:
         """Return a processor: see Processor. Other arguments: see consumer() and producer().
 
-        `idle_ms`: end when no record has come for so long; None: never. `max_records`: in one step.
+        `idle_ms`: end when no record has come for so long, but not during an outage; None: never.
+        `max_records`: in one step.
         """
         return Processor(
             self._thread,
@@ -1726,13 +1727,14 @@ class Client(Admin):
 
         `results.send()` writes records together with the offsets, so each record has its results once,
         whatever dies; a failed attempt writes nothing. A plain function runs in a thread. What a handler does
-        elsewhere may be done again.
+        elsewhere may be done again. Finished records are committed every second, before a rebalance, and when
+        the call ends.
         `concurrency`: so many handlers at a time; records with the same key stay in order.
         `attempts`: at a record whose handler raises; then it goes to the topic `dead_letters`, or without one
-        the error ends the call.
-        `idle_ms`: end when no record has come for so long. Others: see consumer().
+        the error ends the call. So does a record whose results the cluster refuses.
+        `idle_ms`: end when no record has come for so long, but not during an outage. Others: see consumer().
         """
-        self._thread.run(
+        self._thread.run_to_end(
             self._client.process(
                 *topics,
                 group=group,

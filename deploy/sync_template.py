@@ -477,6 +477,9 @@ class Client(Admin):
     def processor(self):
         return Processor(self._thread, self._client.processor(ARGUMENTS))
 
+    def process(self):
+        self._thread.run_to_end(self._client.process(ARGUMENTS))
+
     def queue(self):
         return Queue(self._thread, self._client.queue(ARGUMENTS))
 

@@ -129,6 +129,32 @@ class LoopThread:
             raise
         return self._result_of(_Call(lambda: coroutine, coroutine.close))
 
+    def run_to_end(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        """As `run`, for a coroutine that calls the program's functions and cleans up within a bounded time.
+
+        After Ctrl-C it waits for that cleanup. SystemExit is raised here: there it would end the shared loop.
+        """
+        tasks: list[asyncio.Task[Any]] = []
+
+        async def guarded() -> BaseException | None:
+            tasks.extend(filter(None, [asyncio.current_task()]))
+            try:
+                await coroutine
+            except (SystemExit, KeyboardInterrupt) as error:
+                return error
+            return None
+
+        try:
+            ending = self.call(guarded)
+        except BaseException:
+            if not tasks:
+                coroutine.close()
+            elif not tasks[0].done():
+                self.call(asyncio.wait, tasks)
+            raise
+        if ending is not None:
+            raise ending
+
     def end(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run a coroutine that closes something; in a forked child that is left to the parent."""
         if self.is_inherited:

@@ -3,28 +3,31 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import inspect
 import logging
 import time
-from collections.abc import Callable, Sequence
-from concurrent.futures import Executor, ThreadPoolExecutor
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Protocol, TypeAlias
 
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp, callback, topic_name, whole_number
-from quorumlog.client.base.errors import QuorumlogError, TransactionTooLarge
+from quorumlog.client.base.errors import EncodingFailed, QuorumlogError, RecordTooLarge
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.retries import Backoff
 from quorumlog.client.connection.link import being_cancelled
+from quorumlog.client.transaction.batch_run import BatchRun, Outcome
 from quorumlog.client.transaction.commit import TransactionOptions
 from quorumlog.client.transaction.content import Content
-from quorumlog.client.transaction.processor import AsyncProcessor, ProcessorBatch
+from quorumlog.client.transaction.handler_threads import HandlerThreads
+from quorumlog.client.transaction.processor import AsyncProcessor
+from quorumlog.proto.dead_letters import OLD_NAMES, UNREAD_HEADER, dead_letter_headers
 
 log = logging.getLogger("quorumlog.client")
 
 _PAUSE: Final = Backoff(first_s=0.2, most_s=10.0)  # between the attempts at one record
+_REASON_LENGTH_MAX: Final = 1_000  # characters in the header of a dead letter
 _PLAIN: Final = TransactionOptions()
 _AnyRecord = Record[Any, Any]
 # Makes the span of an attempt at a record.
@@ -80,93 +83,103 @@ class Handling:
             topic_name(self.dead_letters)
 
     async def run(self, processor: AsyncProcessor[Any, Any], random: Callable[[], float]) -> None:
-        """Handle all that comes."""
-        threads = ThreadPoolExecutor(self.concurrency, "quorumlog-handler")
+        """Handle all that comes. However it ends, finished work is committed first."""
+        calls = _Calls(self, processor, random)
         try:
-            work = _Work(self, threads, random, _spans_of(processor))
-            async for batch in processor:
-                results = await work.results(batch)
-                try:
-                    for each in results:
-                        batch.transaction._content.extend(each._content)
-                except TransactionTooLarge as error:
-                    processor.drop()
-                    processor.max_records = max(1, len(batch) // 2)
-                    log.info("a step takes %d records from now on: %s", processor.max_records, error)
+            while records := await processor._next_records():
+                await BatchRun(processor, records, calls).run(self.concurrency)
         finally:
-            threads.shutdown(wait=False, cancel_futures=True)
+            calls.threads.close()
 
 
-class _Work:
-    """Calls the handler for the records of one batch after the other."""
+class _Calls:
+    """Calls the handler for one record, as often as it takes. See Work."""
 
     def __init__(
-        self,
-        how: Handling,
-        threads: Executor,
-        random: Callable[[], float],
-        processing: _Processing | None,
+        self, how: Handling, processor: AsyncProcessor[Any, Any], random: Callable[[], float]
     ) -> None:
+        self.threads = HandlerThreads()
         self._how = how
-        self._threads = threads
+        self._group = processor._consumer._group.options.group
         self._random = random
-        self._processing = processing
-        self._running = asyncio.Semaphore(how.concurrency)
+        self._processing = _spans_of(processor)
+        is_async = inspect.iscoroutinefunction
+        is_awaited = is_async(how.handler) or is_async(type(how.handler).__call__)
+        self._call: Handler = how.handler if is_awaited else self._call_in_thread
 
-    async def results(self, batch: ProcessorBatch[Any, Any]) -> list[Results]:
-        """Return the results of each record, in the order of the batch. Raises what a handler raised."""
-        if self._how.concurrency == 1:
-            return [await self._handle(record) for record in batch]
-        found: dict[int, Results] = {}
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                for run in _by_key(batch):
-                    tasks.create_task(self._one_after_the_other(batch, run, found))
-        except BaseExceptionGroup as failed:  # the others were cancelled
-            raise failed.exceptions[0] from None
-        return [found[position] for position in range(len(batch))]
-
-    async def _one_after_the_other(
-        self, batch: ProcessorBatch[Any, Any], run: Sequence[int], found: dict[int, Results]
-    ) -> None:
-        for position in run:
-            async with self._running:
-                found[position] = await self._handle(batch[position])
-
-    async def _handle(self, record: _AnyRecord) -> Results:
-        """Return the results for a record; a dead letter if no attempt works."""
-        attempts, dead_letters = self._how.attempts, self._how.dead_letters
+    async def handle(self, record: _AnyRecord, is_over: Callable[[], bool]) -> Outcome | None:
+        """See Work."""
+        attempts = self._how.attempts
         for attempt in range(1, attempts + 1):
             results = Results()
             try:
-                with nullcontext() if self._processing is None else self._processing(record, attempt):
+                if self._processing is None:
                     await self._call(record, results)
+                else:
+                    with self._processing(record, attempt):
+                        await self._call(record, results)
             except (Exception, asyncio.CancelledError) as error:
                 if being_cancelled():
                     raise
-                place = f"{record.topic}/{record.partition} offset {record.offset}"
-                log.warning("%s: attempt %d of %d failed: %r", place, attempt, attempts, error)
+                log.warning("%s: attempt %d of %d failed: %r", _place(record), attempt, attempts, error)
                 if attempt == attempts:
-                    if dead_letters is None and isinstance(error, Exception):
-                        raise
-                    if dead_letters is None:  # else the call would seem to be cancelled
-                        raise QuorumlogError(f"{place}: what the handler awaits was cancelled") from error
-                    return _dead(record, error, dead_letters)
+                    return self._failed(record, attempt, error)
                 await asyncio.sleep(_PAUSE.pause_s(attempt, self._random))
+                if is_over():
+                    break
             else:
-                return results
-        raise AssertionError("there is at least one attempt")
+                return Outcome(results._content, attempt)
+        return None
 
-    async def _call(self, record: _AnyRecord, results: Results) -> None:
-        handler = self._how.handler
-        if inspect.iscoroutinefunction(handler) or inspect.iscoroutinefunction(type(handler).__call__):
-            await handler(record, results)
-            return
-        context = contextvars.copy_context()
-        loop = asyncio.get_running_loop()
-        returned = await loop.run_in_executor(self._threads, context.run, handler, record, results)
+    def refused(self, record: _AnyRecord, outcome: Outcome, error: QuorumlogError) -> Outcome:
+        """See Work."""
+        topic = self._how.dead_letters
+        what = "its dead letter" if outcome.reason else "its results"
+        problem = f"{_place(record)}: {what} cannot be written: {error.message}"
+        if topic is not None and not outcome.reason:
+            log.warning("%s: the record goes to %s", problem, topic)
+            return self._dead(topic, record, outcome.attempts, repr(error))
+        if topic is not None and outcome.has_record and isinstance(error, RecordTooLarge | EncodingFailed):
+            log.warning("%s: the letter only says where the record is", problem)
+            return self._dead(topic, record, outcome.attempts, outcome.reason, unread=error.message)
+        error.message, error.args = problem, (problem,)
+        raise error
+
+    def _failed(self, record: _AnyRecord, attempts: int, error: BaseException) -> Outcome:
+        """Return the dead letter for a record whose last attempt has failed, or raise its error."""
+        if self._how.dead_letters is not None:
+            return self._dead(self._how.dead_letters, record, attempts, repr(error))
+        if not isinstance(error, Exception):  # else the call would seem to be cancelled
+            raise QuorumlogError(f"{_place(record)}: what the handler awaits was cancelled") from error
+        error.add_note(f"while handling {_place(record)}")
+        raise error
+
+    def _dead(self, topic: str, record: _AnyRecord, attempts: int, reason: str, unread: str = "") -> Outcome:
+        """Return a dead letter. `unread`: why it lacks the record's key, value and headers."""
+        about = dead_letter_headers(
+            group=self._group,
+            topic=record.topic,
+            partition=record.partition,
+            offset=record.offset,
+            attempts=attempts,
+            reason=reason[:_REASON_LENGTH_MAX],
+        )
+        headers = [*about, *((OLD_NAMES[name], value) for name, value in about if name in OLD_NAMES)]
+        results = Results()
+        if unread:
+            results.send(topic, headers=[*headers, (UNREAD_HEADER, unread.encode())])
+        else:
+            results.send(topic, record.value, record.key, [*record.headers, *headers])
+        return Outcome(results._content, attempts, reason or "unknown", has_record=not unread)
+
+    async def _call_in_thread(self, record: _AnyRecord, results: Results) -> None:
+        returned = await self.threads.call(partial(self._how.handler, record, results))
         if inspect.isawaitable(returned):  # such as of a lambda that calls a coroutine function
             await returned
+
+
+def _place(record: _AnyRecord) -> str:
+    return f"{record.topic}/{record.partition} offset {record.offset}"
 
 
 def _spans_of(processor: AsyncProcessor[Any, Any]) -> _Processing | None:
@@ -176,26 +189,3 @@ def _spans_of(processor: AsyncProcessor[Any, Any]) -> _Processing | None:
         return None
     group = processor._consumer._options.group
     return lambda record, attempt: tracing.processing([record], group, attempt=attempt)
-
-
-def _by_key(batch: ProcessorBatch[Any, Any]) -> list[list[int]]:
-    """Return the positions that must stay in order: those of a key; each record without a key alone."""
-    runs: dict[object, list[int]] = {}
-    for position, record in enumerate(batch):
-        key = (record.topic, record.partition, repr(record.key)) if record.key is not None else position
-        runs.setdefault(key, []).append(position)
-    return list(runs.values())
-
-
-def _dead(record: _AnyRecord, error: BaseException, topic: str) -> Results:
-    """Return the record as a dead letter, with where it was and why it failed."""
-    results = Results()
-    told = {
-        "dead.topic": record.topic,
-        "dead.partition": str(record.partition),
-        "dead.offset": str(record.offset),
-        "dead.reason": repr(error)[:1_000],
-    }
-    headers = [*record.headers, *((name, text.encode()) for name, text in told.items())]
-    results.send(topic, record.value, record.key, headers)
-    return results

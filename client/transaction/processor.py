@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, overload
 
 from quorumlog.client.base import errors
-from quorumlog.client.base.arguments import HeadersArgument, Timestamp
+from quorumlog.client.base.arguments import INT64_MAX, HeadersArgument, Timestamp
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.retries import Backoff
 from quorumlog.client.base.surface import Surface, shorten
+from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.evidence import Traversal, warn_of_no_progress
 from quorumlog.client.transaction.transaction import AsyncTransaction
+from quorumlog.proto.protocol import MIB
 
 if TYPE_CHECKING:
     from quorumlog.client.tracing.process_span import ProcessSpan
@@ -25,8 +27,17 @@ if TYPE_CHECKING:
 log = logging.getLogger("quorumlog.client")
 
 MAX_RECORDS: Final = 1_000  # in one step
+STEP_BYTES: Final = 4 * MIB  # a third of a transaction: results may be larger than their records
+_STEP_S_MAX: Final = 10.0  # a step that is lost after so long was too slow, however long the session is
+_CONFIRM_MS: Final = 200  # before the leader is asked again whether the processor is idle
 _WAIT_MS: Final = 60_000  # for records; then it waits again
 _AGAIN: Final = Backoff(first_s=0.2, most_s=10.0)  # while the cluster takes nothing
+
+
+def fences_of(records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, int]:
+    """Return the partitions of records, each with the grant that it was read by."""
+    fences = {record[:2]: record.fence for record in records}
+    return {TopicPartition(*partition): fence for partition, fence in fences.items()}
 
 
 class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
@@ -122,6 +133,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         """`transaction` makes one. `idle_ms`: end when no record has come for so long."""
         self.max_records = max_records
         self._consumer = consumer
+        consumer._many_bytes = STEP_BYTES
         # Each step is a span, and says more than one for the call that receives the records.
         self._tracing, consumer._tracing = consumer._tracing, None
         self._new_transaction = transaction
@@ -131,6 +143,8 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self._failures = 0
         self._steps = 0
         self._is_loop_new = False  # so the loop that had the last batch was left
+        self._began_s = 0.0  # the last step
+        self._paced_records = INT64_MAX  # fewer after a step that was lost because it took too long
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self._consumer!r}>"
@@ -172,25 +186,42 @@ class AsyncProcessor(Surface, Generic[K, V]):
 
         If the results cannot be written, the records of that batch come again, after a pause.
         """
-        wait_ms = _WAIT_MS if self._idle_ms is None else self._idle_ms
         is_loop_new, self._is_loop_new = self._is_loop_new, False
         if is_loop_new and self._batch is not None and not self._batch._is_complete(is_first=True):
             self.drop()
-        await self._finish()
+        count = 0 if self._batch is None else len(self._batch)
+        try:
+            await self._finish()
+        except errors.TransactionTooLarge as error:
+            if count == 1:
+                raise
+            self.max_records = count // 2
+            log.warning("a step is repeated, and takes %d records from now on: %s", self.max_records, error)
+        records = await self._next_records()
+        if not records:
+            return None
+        group = self._consumer._options.group
+        span = None if self._tracing is None else self._tracing.process(records, group)
+        self._batch = ProcessorBatch(records, self._new_transaction(), span)
+        self._consumer._core.handover.watch(self._batch._traversal)
+        self._steps += 1
+        self._began_s = asyncio.get_running_loop().time()
+        return self._batch
+
+    async def _next_records(self) -> list[Record[K, V]]:
+        """Return the records of a step; none: nothing came for `idle_ms`, and no outage is the reason."""
+        wait_ms = _WAIT_MS if self._idle_ms is None else self._idle_ms
+        count = min(self.max_records, self._paced_records)
         while True:
             try:
-                records = await self._consumer.getmany(wait_ms, self.max_records)
+                if records := await self._consumer.getmany(wait_ms, count):
+                    return records
+                if self._idle_ms is not None:
+                    if await self._consumer._group.is_idle():
+                        return await self._consumer.getmany(0, count)  # what has arrived meanwhile
+                    wait_ms = _CONFIRM_MS
             except errors.Unavailable as error:
                 await self._pause(error)
-                continue
-            if records:
-                group = self._consumer._options.group
-                span = None if self._tracing is None else self._tracing.process(records, group)
-                self._batch = ProcessorBatch(records, self._new_transaction(), span)
-                self._steps += 1
-                return self._batch
-            if self._idle_ms is not None:
-                return None
 
     async def _after(self, received: ProcessorBatch[K, V] | None) -> ProcessorBatch[K, V] | None:
         """As next_batch(), for a thread whose last call may have been interrupted before it got its batch."""
@@ -210,15 +241,45 @@ class AsyncProcessor(Surface, Generic[K, V]):
         batch, self._batch = self._batch, None
         if batch is None:
             return
+        took_s = asyncio.get_running_loop().time() - self._began_s
         try:
             with batch._ending():
-                async with batch.transaction as transaction:
-                    transaction.commit(self._consumer)
-            self._failures = 0
+                await self._write(batch.transaction, batch._records)
+            self._pace(len(batch), took_s, is_lost=False)
         except errors.GroupFenced as error:
             log.info("%d records are processed again: %s", len(batch), error)
+            self._pace(len(batch), took_s, is_lost=True)
         except (errors.OutcomeUnknown, errors.Unavailable) as error:
             await self._pause(error)
+
+    async def _write(self, transaction: AsyncTransaction[Any, Any], records: Sequence[Record[K, V]]) -> None:
+        """Write the results of records with their offsets. Raises GroupFenced also if their topic is gone."""
+        try:
+            async with transaction:
+                transaction.commit(self._consumer)
+        except (errors.UnknownTopic, errors.PermissionDenied) as error:
+            if await self._consumer._group.can_read(fences_of(records)):
+                raise
+            raise errors.GroupFenced(f"a topic of the step cannot be read any more: {error}") from error
+        self._failures = 0
+
+    def _pace(self, count: int, took_s: float, *, is_lost: bool) -> None:
+        """Take fewer records after a slow step has lost its partitions, and more again after quick ones.
+
+        A slow step that is written changes nothing: its time may not depend on the number of records.
+        """
+        slow_s = min(self._consumer._options.session_timeout_ms / 3_000, _STEP_S_MAX)
+        if is_lost and took_s > slow_s:
+            self._paced_records = max(1, int(count * slow_s / took_s / 2))
+            log.warning(
+                "a step of %d records lost its partitions after %.1f s, so the next one takes %d: "
+                "lower max_records to avoid the repeat",
+                count,
+                took_s,
+                self._paced_records,
+            )
+        elif count == self._paced_records and took_s < slow_s / 3:
+            self._paced_records *= 2
 
     async def _pause(self, error: QuorumlogError) -> None:
         self._failures += 1

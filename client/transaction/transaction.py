@@ -10,6 +10,7 @@ from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp
 from quorumlog.client.base.records import K, V
 from quorumlog.client.base.surface import Surface
+from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.group.partitions import MemberPartitions
@@ -68,6 +69,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
         self._forgotten: Forgotten | None = None
         self._jobs: list[AsyncJob[Any, Any]] = []  # of queues, that are done with the records
         self._consumed: MemberPartitions | None = None  # whose offsets are committed with the records
+        self._offsets: dict[TopicPartition, int] | None = None  # of those; None: all that it has given out
 
     def __repr__(self) -> str:
         state = "applied" if self._is_applied else "not applied"
@@ -199,7 +201,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
     async def _send_all(self) -> None:
         try:
             if self._consumed is not None:
-                self._content.commit = self._consumed.for_transaction()
+                self._content.commit = self._consumed.for_transaction(self._offsets)
             if self._content.records:
                 await self._apply()
             else:
@@ -211,7 +213,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
         if self._content.guards:
             raise errors.InvalidRequest("the transaction has conditions, but no record")
         if self._consumed is not None:
-            await self._consumed.commit()
+            await self._consumed.commit(self._offsets)
         for job in self._jobs:
             if not await job.ack():
                 raise errors.GroupFenced(f"{job!r} is another consumer's by now: the queue was moved")

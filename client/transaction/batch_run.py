@@ -1,0 +1,248 @@
+"""BatchRun: handles one batch of records for process(), and commits what is finished in steps.
+
+    partition 0   done done done | running  done  waiting       a step has the records before each `|`:
+    partition 1   done | running  done                          their results and offsets, in one transaction
+
+Results behind a `|` are kept for a later step. If the run ends first they are dropped, and those records are
+redelivered.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Protocol
+
+from quorumlog.client.base import errors
+from quorumlog.client.base.arguments import INT64_MAX
+from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.records import Record
+from quorumlog.client.base.topic_partition import TopicPartition
+from quorumlog.client.transaction.content import Content
+from quorumlog.client.transaction.processor import STEP_BYTES, AsyncProcessor, fences_of
+
+log = logging.getLogger("quorumlog.client")
+
+STEP_S: Final = 1.0  # between two commits: about so much work is repeated after a crash
+_LOOK_S: Final = 0.01  # between two looks at what is due; quick handlers do not pay for one each
+_GRACE_S: Final = 1.0  # for the handlers in flight at a shutdown
+_LAST_STEP_S: Final = 5.0  # for the commit at a shutdown
+_REFUSALS: Final = errors.InvalidRequest, errors.PermissionDenied, errors.EncodingFailed
+
+
+@dataclass(slots=True, eq=False)  # not frozen: that is slow to make, and there is one for each record
+class Outcome:
+    """What is written for a record: its results, or its dead letter."""
+
+    content: Content
+    attempts: int
+    reason: str = ""  # of a dead letter
+    has_record: bool = False  # it is a dead letter with the record's content
+
+
+_WRITTEN: Final = Outcome(Content(), 0)
+
+
+class Work(Protocol):
+    """What is done with each record."""
+
+    async def handle(self, record: Record[Any, Any], is_over: Callable[[], bool]) -> Outcome | None:
+        """Return the outcome; None: `is_over` said so between two attempts. An error ends process()."""
+
+    def refused(self, record: Record[Any, Any], outcome: Outcome, error: QuorumlogError) -> Outcome:
+        """Return what to write in place of an outcome that cannot be written, or raise the error."""
+
+
+class BatchRun:
+    """See the module.
+
+    - The group's committed offsets alone say which outcomes are written. A commit that was cancelled or
+      not answered is resolved before the next one, so nothing is written twice.
+    - No handler starts during a commit: one that blocks the event loop would hold it up.
+    - Before the run returns, the consumer is rewound to the first record that is not committed.
+    """
+
+    def __init__(
+        self, processor: AsyncProcessor[Any, Any], records: Sequence[Record[Any, Any]], work: Work
+    ) -> None:
+        consumer = processor._consumer
+        assert consumer._membership is not None, "a processor has a group"
+        self._processor = processor
+        self._membership = consumer._membership
+        self._group = consumer._group
+        self._records = records
+        self._work = work
+        self._fences = fences_of(records)
+        self._ends = self._group.positions_in(self._fences)  # also behind offsets that have no record
+        self._outcomes: list[Outcome | None] = [None] * len(records)
+        self._unstarted = iter(range(len(records)))
+        self._runs: dict[object, deque[int]] = {}  # by key in flight: the positions that wait for it
+        self._workers: list[asyncio.Task[None]] = []
+        self._committing = asyncio.Lock()
+        self._due_s = time.monotonic() + STEP_S  # the next commit
+        self._look_s = 0.0  # when a worker looks next whether a commit or a heartbeat is due
+        self._size = 0  # bytes of the outcomes since the last commit
+        self._is_over = False  # no further handler starts
+        self._failure: BaseException | None = None  # that ends process()
+        self._stopping: asyncio.Task[None] | None = None
+
+    async def run(self, concurrency: int) -> None:
+        """Return when the batch is committed, or a rebalance has ended it. Raises what ends process()."""
+        consumer = self._processor._consumer
+        count = min(concurrency, len(self._records))
+        self._workers = [asyncio.create_task(self._work_off(is_alone=count == 1)) for _ in range(count)]
+        consumer._before_end = self._stop
+        try:
+            running = set(self._workers)
+            while running:
+                _, running = await asyncio.wait(running, timeout=STEP_S, return_when=asyncio.FIRST_COMPLETED)
+                if self._failure is not None:
+                    raise self._failure
+                if self._stopping is None and (not running or time.monotonic() >= self._due_s):
+                    await self._commit()
+                if self._stopping is not None:
+                    raise errors.ClientClosed("the consumer is closed")
+                consumer._check_open()
+        except GeneratorExit:  # the event loop is gone
+            raise
+        except BaseException:
+            await self._stop()
+            raise
+        finally:
+            consumer._before_end = None
+            for task in filter(None, (*self._workers, self._stopping)):
+                task.cancel()
+        self._group.rewind(self._fences)
+
+    # Handling.
+
+    async def _work_off(self, *, is_alone: bool) -> None:
+        """Handle the oldest record whose key is not in flight, again and again."""
+        try:
+            for position in self._unstarted:
+                if self._is_over:
+                    return
+                record = self._records[position]
+                if is_alone or record.key is None:
+                    await self._handle(position)
+                elif (key := (record.topic, record.partition, record.key)) in self._runs:
+                    self._runs[key].append(position)
+                else:
+                    run = self._runs[key] = deque([position])
+                    while run and not self._is_over:
+                        await self._handle(run.popleft())
+                    del self._runs[key]
+        except asyncio.CancelledError:
+            self._is_over = True  # the records of its key must not be overtaken
+            raise
+        except BaseException as error:  # noqa: BLE001 - SystemExit in a task of its own would end the loop
+            self._is_over, self._failure = True, self._failure or error
+
+    async def _handle(self, position: int) -> None:
+        if time.monotonic() >= self._look_s or self._size > STEP_BYTES:
+            await self._membership.turn()
+            await self._commit(if_due=True)
+            self._look_s = time.monotonic() + _LOOK_S
+        if not self._is_over:
+            outcome = await self._work.handle(self._records[position], self._has_ended)
+            if outcome is not None:
+                self._outcomes[position] = outcome
+                self._size += outcome.content.size
+
+    def _has_ended(self) -> bool:
+        return self._is_over
+
+    async def _stop(self) -> None:
+        """Start no more handlers, and commit what is finished, within a bounded time."""
+        self._is_over = True
+        self._stopping = self._stopping or asyncio.create_task(self._last_step())
+        await asyncio.wait([self._stopping])
+
+    async def _last_step(self) -> None:
+        await asyncio.wait(self._workers, timeout=_GRACE_S)
+        try:
+            async with asyncio.timeout(_LAST_STEP_S):
+                await self._commit()
+        except (QuorumlogError, TimeoutError) as error:
+            log.warning("the last results may not be written, and their records be redelivered: %r", error)
+
+    # Committing.
+
+    async def _commit(self, *, if_due: bool = False) -> None:
+        """Write all that is finished. `if_due`: only if time or size call for a step."""
+        async with self._committing:
+            if if_due and self._size <= STEP_BYTES and time.monotonic() < self._due_s:
+                return
+            self._look_s = 0.0  # workers wait for the lock
+            try:
+                await self._write_finished()
+            except errors.GroupFenced as error:
+                log.info("the rest of %d records is processed again: %s", len(self._records), error)
+                self._is_over = True
+            self._is_over = self._is_over or not self._group.may_keep(self._fences)
+            self._due_s, self._size = time.monotonic() + STEP_S, 0
+
+    async def _write_finished(self) -> None:
+        """Write steps. One that is refused is halved, until it fits or the record to blame is alone."""
+        count = len(self._records)
+        suspect: Outcome | None = None
+        while True:
+            step: list[tuple[int, Outcome]] = []
+            try:
+                await self._group.settle()
+                step, offsets = self._next_step(count)
+                if not step:
+                    return
+                await self._write(step, offsets)
+                count *= 2
+            except (errors.OutcomeUnknown, errors.Unavailable) as error:
+                await self._processor._pause(error)
+            except _REFUSALS as error:
+                if not step:
+                    raise
+                count = max(1, len(step) // 2)
+                if len(step) == 1:
+                    self._blame(*step[0], error if suspect is step[0][1] else None)
+                    suspect = step[0][1]
+
+    def _blame(self, position: int, outcome: Outcome, error: QuorumlogError | None) -> None:
+        """Replace an outcome that was refused; without `error`, try it again with fresh metadata first."""
+        if error is None:
+            for topic in outcome.content.topics:
+                self._processor._consumer._connection.topics.forget(topic)
+            return
+        self._outcomes[position] = None  # if the next line raises, the last step stops before this record
+        self._outcomes[position] = self._work.refused(self._records[position], outcome, error)
+
+    def _next_step(self, count: int) -> tuple[list[tuple[int, Outcome]], dict[TopicPartition, int]]:
+        """Return at most `count` outcomes that are next in their partitions, by position, and the offsets."""
+        committed: dict[Any, int] = self._group.committed_under(self._fences)  # by plain pairs, too
+        step: list[tuple[int, Outcome]] = []
+        advanced: set[tuple[str, int]] = set()
+        stops: dict[tuple[str, int], int] = {}  # the first offset that is left for a later step
+        size = 0
+        for position, (record, outcome) in enumerate(zip(self._records, self._outcomes, strict=True)):
+            partition = record[:2]
+            if record.offset < committed.get(partition, INT64_MAX):
+                continue
+            if outcome is None or len(step) == count or (step and size + outcome.content.size > STEP_BYTES):
+                stops[partition] = record.offset
+                del committed[partition]
+            else:
+                size += outcome.content.size
+                step.append((position, outcome))
+                advanced.add(partition)
+        return step, {each: stops.get(each, end) for each, end in self._ends.items() if each in advanced}
+
+    async def _write(self, step: Sequence[tuple[int, Outcome]], offsets: dict[TopicPartition, int]) -> None:
+        transaction = self._processor._new_transaction()
+        transaction._offsets = offsets
+        for _, outcome in step:
+            transaction._content.extend(outcome.content)
+        await self._processor._write(transaction, [self._records[position] for position, _ in step])
+        for position, _ in step:
+            self._outcomes[position] = _WRITTEN  # frees the results
