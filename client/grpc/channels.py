@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, TypeAlias
 
 import grpc.aio
@@ -97,8 +98,9 @@ class Channels:
             # gRPC delivers events in order. Waiting for an event of our own lets those of cancelled calls
             # arrive first; on a closed loop they would make the program's next loop print errors. One round
             # is not always enough: a cancelled stream ends in several steps, in gRPC's threads.
-            for _ in range(5):
-                await channels[0].wait_for_state_change(grpc.ChannelConnectivity.SHUTDOWN)
+            with suppress(grpc.aio.UsageError):  # another call of close() was faster
+                for _ in range(5):
+                    await channels[0].wait_for_state_change(grpc.ChannelConnectivity.SHUTDOWN)
         for channel in channels:
             await channel.close()
         self._channels = {}
