@@ -231,7 +231,9 @@ class History:
                 elif kind == "transaction" and isinstance(result, tuple):
                     self.transactions.applied(operation.transaction, result[number], frame.index)
                 elif kind == "commit_offsets" and isinstance(result, tuple):
-                    commits.append(operation.commit_offsets)
+                    topics = operation.commit_offsets.topics
+                    if not any(text.startswith("sought:") for each in topics for text in each.metadata):
+                        commits.append(operation.commit_offsets)  # else it is a part of the seek that follows
                 elif kind == "settle" and isinstance(result, tuple):
                     settles.append(operation.settle)
                 elif kind == "seek_group" and isinstance(result, tuple):
