@@ -216,7 +216,10 @@ class QueueJobs:
                 place = JobPlace(given.topic_id, given.partition, given.granted_at)
                 for offset in range(given.first, given.first + given.count):
                     self._held[place, offset] = _Held(given.topic, given.attempt, now_s, now_s, given.suspect)
-                begin(self._fetch(place, given, message.jobs.token))
+                if self._least:
+                    begin(self._fetch(place, given, message.jobs.token))
+                else:  # they were on their way when it asked for no more
+                    begin(self._return([(place, given.first + each) for each in range(given.count)]))
             for answer in message.jobs.settled:
                 self.outcomes.answered(answer)
         elif kind == "lost_jobs":
@@ -229,7 +232,7 @@ class QueueJobs:
         late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
         late = [job for job in self._ready if (held := self._held_of(job)) and held.came_s < late_s]
         if late:
-            self._set_window(len(self.with_user))  # until the user comes for the next one
+            self._set_window(min(self._window, len(self.with_user)))  # until the user comes for the next one
             await self.prepare()
             await self._return([(job._place, job.record.offset) for job in late])
 
