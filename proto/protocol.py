@@ -95,6 +95,7 @@ PRODUCE_BATCHES_MAX: Final = 4096  # in a request: each costs a future and a res
 TRANSACTION_BATCHES_MAX: Final = 4096  # and guards: bounds the work of applying it
 # Of a queue, unless its settings differ.
 MAX_ATTEMPTS: Final = 5
+SOUGHT: Final = "sought:"  # and a stamp: the commit metadata that the leader leaves at a seek
 HANDLER_TIMEOUT_MS: Final = 600_000
 FOR_EVER_MS: Final = 2**64 - 1  # a pause that lasts until an operator ends it
 TRANSACTION_BYTES_MAX: Final = 12 * MIB  # of bodies together: they are in one entry

@@ -35,6 +35,7 @@ from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import BatchColumns, decode_batch
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.entry import parse_entry
+from quorumlog.proto.protocol import SOUGHT
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.view import BatchRow
@@ -232,7 +233,7 @@ class History:
                     self.transactions.applied(operation.transaction, result[number], frame.index)
                 elif kind == "commit_offsets" and isinstance(result, tuple):
                     topics = operation.commit_offsets.topics
-                    if not any(text.startswith("sought:") for each in topics for text in each.metadata):
+                    if not any(text.startswith(SOUGHT) for each in topics for text in each.metadata):
                         commits.append(operation.commit_offsets)  # else it is a part of the seek that follows
                 elif kind == "settle" and isinstance(result, tuple):
                     settles.append(operation.settle)

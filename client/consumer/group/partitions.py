@@ -21,6 +21,7 @@ from quorumlog.client.consumer.group.reading import GroupReading
 from quorumlog.client.consumer.group.stream import MemberStream
 from quorumlog.client.consumer.group.subscription import why_unreadable
 from quorumlog.proto import service_pb2
+from quorumlog.proto.protocol import SOUGHT
 from quorumlog.proto.token import Token
 
 log = logging.getLogger("quorumlog.client")
@@ -30,7 +31,7 @@ pb = service_pb2
 _LOOK_S: Final = 0.02  # at a record that the user still works on
 _CLAIM_AGAIN: Final = Backoff(first_s=0.2, most_s=5.0)  # in the program's own database
 _ASSIGNING_S: Final = 3.0  # a leader gathers members for up to two seconds before it assigns partitions
-_SOUGHT: Final = re.compile(r"sought:([0-9]+)")  # the commit metadata that the leader leaves at a seek
+_SOUGHT: Final = re.compile(f"{SOUGHT}([0-9]+)")
 
 _Grant = service_pb2.GroupOffset
 _Value = TypeVar("_Value")

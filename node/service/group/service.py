@@ -20,12 +20,11 @@ from quorumlog.node.service.group.requests import group_named, offsets_of, setti
 from quorumlog.node.service.rights import sees_topic
 from quorumlog.node.service.write import Write, WriteRouter, run_alone, run_together
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import MAX_ATTEMPTS, Method
+from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT, Method
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.errors import Damaged, NotHere
 
 _OFFSETS_MAX: Final = 10_000  # in a request
-_SOUGHT: Final = "sought:"  # begins the metadata that a seek leaves; the Python client reads it
 _SEEK_ATTEMPTS: Final = 5  # one is repeated only if a commit or a rebalance overtakes it
 
 pb = service_pb2
@@ -162,7 +161,7 @@ class GroupService:
         Only a commit writes metadata, and a seek cannot share a command, so they are proposed back to back.
         """
         offsets, group = list(self._with_ids(request.offsets)), self._named(request.group)
-        mark = f"{_SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
+        mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
         seek = entry_pb2.SeekGroup(group_id=group.group_id, topics=offsets_of(offsets))
         commits = _marking(group, offsets, mark)
         marking = [run_together(self._raft_group, commits, left_s, owner)] if commits else []
@@ -264,8 +263,8 @@ def _marking(
     by_member: dict[int, list[service_pb2.GroupOffset]] = {}
     for each in offsets:
         ownership = group.topics.get(each.topic_id)
-        found = _SOUGHT if ownership is None else ownership.metadata.get(each.partition, _SOUGHT)
-        if found != mark and found.startswith(_SOUGHT):
+        found = SOUGHT if ownership is None else ownership.metadata.get(each.partition, SOUGHT)
+        if found != mark and found.startswith(SOUGHT):
             marked = pb.GroupOffset(
                 topic_id=each.topic_id, partition=each.partition, offset=each.offset, metadata=mark
             )
