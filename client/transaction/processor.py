@@ -216,6 +216,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
             try:
                 if records := await self._consumer.getmany(wait_ms, count):
                     return records
+                await self._consumer._group.commit_gaps()
                 if self._idle_ms is not None:
                     if await self._consumer._group.is_idle():
                         return await self._consumer.getmany(0, count)  # what has arrived meanwhile

@@ -443,3 +443,11 @@ def test_a_member_that_finishes_records_is_not_stalled(sync_log, way):
                 if record.offset == COUNT - 1:
                     break
     assert not lost
+
+
+async def test_a_redacted_record_at_the_end_leaves_no_lag(log: AsyncEmbeddedLog) -> None:
+    await log.process("in", handler=lambda record, results: None, **IDLE)
+    async with log.producer() as producer:
+        await log.redact("in", 0, (await producer.send("in", b"secret")).offset)
+    await log.process("in", handler=lambda record, results: None, **IDLE)
+    assert (await log.describe_group("g")).lag == 0

@@ -8,7 +8,7 @@ import logging
 import re
 import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, Final, TypeVar
 
 from quorumlog.client.base import errors
@@ -440,6 +440,12 @@ class MemberPartitions:
     def positions_in(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the offset behind the last record that the user has got, in those of these that it reads."""
         return {each: self._reading.position(each) for each in partitions if self._is_read(each)}
+
+    async def commit_gaps(self) -> None:
+        """Commit the offsets without records that it has passed. The user has no uncommitted record."""
+        if offsets := self._news(self.positions_in(self._grants)):
+            with suppress(errors.GroupFenced, errors.OutcomeUnknown):
+                await self.commit(offsets)
 
     def rewind(self, partitions: Iterable[TopicPartition]) -> None:
         """Give the user the uncommitted records of these again."""
