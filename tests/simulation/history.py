@@ -257,7 +257,8 @@ class History:
             )
             for settle in () if is_repeat else settles:
                 values = self.partitions[settle.topic_id, settle.partition].values
-                self.queue.settled(settle, values, copied, frame.index)
+                start = self._start_of(settle.topic_id, settle.partition)
+                self.queue.settled(settle, values, start, copied, frame.index)
             for commit in commits:
                 group = self.groups[self._group_names[commit.group_id]]
                 group.committed(commit, self._topic_names(), self._start_of, frame.index)

@@ -170,8 +170,13 @@ class QueueHistory(GroupHistory):
             return 0
         return sum(group.lag(topic)) if topic.topic_id in group.topics else -1
 
-    def settled(self, settle: entry_pb2.Settle, values: list[bytes], copied: list[bytes], index: int) -> None:
-        """An entry has this, and it was accepted. `values`: of the partition. `copied`: dead letters."""
+    def settled(
+        self, settle: entry_pb2.Settle, values: list[bytes], start: int, copied: list[bytes], index: int
+    ) -> None:
+        """An entry has this, and it was accepted. `values` and `start` are the partition's.
+
+        `copied`: dead letters. A worker also settles jobs that retention deleted on their way to it.
+        """
         self.settles += 1
         where = settle.topic_id, settle.partition, settle.granted_at
         if settle.granted_at >> STAMP_BITS < self._seeks.get(where[:2], 0):
@@ -180,7 +185,7 @@ class QueueHistory(GroupHistory):
             for offset in range(first, end):
                 key = (*where, offset)
                 is_moved = copied == [values[offset]]
-                if not settle.given_up and not is_moved and key not in self._acknowledged:
+                if offset >= start and not (settle.given_up or is_moved or key in self._acknowledged):
                     self._fail(f"entry {index}: {key} is done, and no consumer has done it")
                 if settle.given_up == entry_pb2.DEAD:
                     self.dead += 1
