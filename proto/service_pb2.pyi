@@ -14,9 +14,18 @@ class Consistency(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CONSISTENCY_COMMITTED: _ClassVar[Consistency]
     CONSISTENCY_SESSION: _ClassVar[Consistency]
     CONSISTENCY_LINEARIZABLE: _ClassVar[Consistency]
+
+class LeaseStep(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    LEASE_STEP_TAKE: _ClassVar[LeaseStep]
+    LEASE_STEP_RENEW: _ClassVar[LeaseStep]
+    LEASE_STEP_RELEASE: _ClassVar[LeaseStep]
 CONSISTENCY_COMMITTED: Consistency
 CONSISTENCY_SESSION: Consistency
 CONSISTENCY_LINEARIZABLE: Consistency
+LEASE_STEP_TAKE: LeaseStep
+LEASE_STEP_RENEW: LeaseStep
+LEASE_STEP_RELEASE: LeaseStep
 
 class ProduceRequest(_message.Message):
     __slots__ = ("batches", "timeout_ms", "correlation", "traces")
@@ -1455,14 +1464,20 @@ class ForgetProducerResponse(_message.Message):
     def __init__(self, token: _Optional[bytes] = ...) -> None: ...
 
 class ReadStateRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("lease_id", "lease_step")
+    LEASE_ID_FIELD_NUMBER: _ClassVar[int]
+    LEASE_STEP_FIELD_NUMBER: _ClassVar[int]
+    lease_id: int
+    lease_step: LeaseStep
+    def __init__(self, lease_id: _Optional[int] = ..., lease_step: _Optional[_Union[LeaseStep, str]] = ...) -> None: ...
 
 class StatePiece(_message.Message):
-    __slots__ = ("data",)
+    __slots__ = ("data", "is_leased")
     DATA_FIELD_NUMBER: _ClassVar[int]
+    IS_LEASED_FIELD_NUMBER: _ClassVar[int]
     data: bytes
-    def __init__(self, data: _Optional[bytes] = ...) -> None: ...
+    is_leased: bool
+    def __init__(self, data: _Optional[bytes] = ..., is_leased: bool = ...) -> None: ...
 
 class SumSegmentsRequest(_message.Message):
     __slots__ = ("first_base", "bytes_per_second", "through_index")

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from concurrent.futures import Executor
 from typing import TYPE_CHECKING
 
 from quorumlog.machine.machine import LogMachine
+from quorumlog.node.raft_group.backup_leases import BackupLeases
 from quorumlog.node.raft_group.encryption import Encryption
 from quorumlog.node.raft_group.freshness import Freshness
 from quorumlog.node.raft_group.reader import Reader
@@ -33,6 +35,7 @@ class RaftGroup:
         self.reader = Reader(machine, log, executor, self.encryption)
         self.freshness = Freshness(consensus, leader_wait_s)
         self.tails = Tails()
+        self.backup_leases = BackupLeases(lambda: asyncio.get_running_loop().time())
         self.tracer: NodeTracer | None = None  # only if this process makes spans
         consensus.on_applied.append(self._on_applied)
         consensus.on_role.append(lambda role, term, leader_id: self.tails.leader_changed(leader_id))
