@@ -263,6 +263,7 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
     ),
     "REFUSED": ("failed", "add it to the cluster; or remove it, delete its data directory and add it again"),
     "KEY_MISSING": ("failed", "give it the encryption key that the cluster uses: see quorumlog key ls"),
+    "KEY_NOT_SHARED": ("failed", "encryption begins when every member runs with the key: quorumlog key ls"),
     "OVERLOADED": (
         "warning",
         "messages arrive late: give the node more processor time, or move other programs away",

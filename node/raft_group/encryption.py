@@ -2,29 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from quorumlog.machine.guard.recent_keys import key_hash
 from quorumlog.machine.machine import LogMachine
+from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c
+from quorumlog.proto.reason import Reason
 from quorumlog.storage.keyring import NO_KEYS, Keyring
 
 
 class Encryption:
     """The leader encrypts each body before it proposes it, so all replicas store the same bytes."""
 
-    def __init__(self, machine: LogMachine, keyring: Keyring = NO_KEYS) -> None:
+    def __init__(
+        self, machine: LogMachine, keyring: Keyring = NO_KEYS, is_alone: Callable[[], bool] = lambda: True
+    ) -> None:
+        """`is_alone`: whether this node is the only member."""
         self.keyring = keyring  # replaced when its source changes
+        # What FirstKey has found, while this node leads and the log names no key.
+        self.first_key_id: int | None = None  # 0: records stay plain for now; None: none may be appended
+        self.why_not_first = ""  # why this node's first key cannot be used
         self._current_key = machine.current_key
+        self._is_alone = is_alone
 
     @property
     def key_id(self) -> int:
-        """The key for new records; 0: none. Until the log names one, it is this node's first."""
-        agreed, own = self._current_key.key_id, self.keyring.ids
-        if agreed is not None:
-            return agreed
-        return own[0] if own else 0
+        """The key for new records; 0: none, or none yet."""
+        return self._choice() or 0
+
+    @property
+    def is_off(self) -> bool:
+        """Whether new records are stored plain."""
+        return self._choice() == 0
 
     @property
     def lacks_key(self) -> bool:
@@ -37,8 +48,21 @@ class Encryption:
         return tuple(key_hash(each, secret) for each in record_keys)
 
     def encrypt(self, header: batch_pb2.BatchHeader, body: bytes) -> bytes:
-        """Return the body as the log stores it, and change `header` to match. Raises KeyMissing."""
-        if key_id := self.key_id:
+        """Return the body as the log stores it, and change `header` to match. Raises KeyMissing, Refusal."""
+        key_id = self._choice()
+        if key_id is None:
+            if self.why_not_first:
+                raise Refusal(Reason.KEY_MISSING, self.why_not_first)
+            raise Refusal(Reason.BUSY, "the leader is checking that every member has the encryption key")
+        if key_id:
             body = self.keyring.encrypt_body(key_id, body, header.body_crc32c)
             header.key_id, header.body_size, header.body_crc32c = key_id, len(body), crc32c(body)
         return body
+
+    def _choice(self) -> int | None:
+        agreed, own = self._current_key.key_id, self.keyring.ids
+        if agreed is not None:
+            return agreed
+        if not own:
+            return 0
+        return own[0] if self._is_alone() else self.first_key_id

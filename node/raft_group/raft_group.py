@@ -31,7 +31,7 @@ class RaftGroup:
         self.log = log
         self.executor = executor
         self.leader_wait_s = leader_wait_s
-        self.encryption = Encryption(machine)
+        self.encryption = Encryption(machine, is_alone=lambda: len(consensus.members) == 1)
         self.reader = Reader(machine, log, executor, self.encryption)
         self.freshness = Freshness(consensus, leader_wait_s)
         self.tails = Tails()

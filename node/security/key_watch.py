@@ -66,6 +66,7 @@ class KeyWatch:
         key_id, lacks_key = f"{self._encryption.key_id:08x}", self._encryption.lacks_key
         problem = f"the cluster encrypts with key {key_id}, which this node lacks"
         self._consensus.set_alarm(Alarm.KEY_MISSING, problem if lacks_key else "")
+        self._consensus.set_alarm(Alarm.KEY_NOT_SHARED, self._encryption.why_not_first)
         if lacks_key and self._consensus.is_leader:
             await self._hand_over(key_id)
 

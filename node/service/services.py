@@ -179,6 +179,7 @@ class Services:
         self.fetch.stop()
         self.produce_streams.stop()
         self.group_streams.stop()
+        self.keys.stop()
         self.cleaner.stop()
 
 

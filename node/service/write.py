@@ -53,7 +53,7 @@ def proposal_of(
     level = machine.level_of(command)
     if level > machine.feature_level and (unsupported := machine.why_unsupported(command)) is not None:
         raise Refusal.of(unsupported)
-    if bodies and raft_group.encryption.key_id:
+    if bodies and not raft_group.encryption.is_off:
         headers = [each.append.batch for each in command.operations if each.HasField("append")]
         bodies = tuple(raft_group.encryption.encrypt(*batch) for batch in zip(headers, bodies, strict=True))
     return Proposal(command_fragment(command), bodies, solo, owner, level)

@@ -28,6 +28,7 @@ class Alarm(enum.StrEnum):
     OVERLOADED = "OVERLOADED"  # messages between the nodes are so late that election timeouts are longer
     LOOP_BLOCKED = "LOOP_BLOCKED"  # the event loop stood still: see shell/loop_watch.py
     KEY_MISSING = "KEY_MISSING"  # the node lacks the key that encrypts new records
+    KEY_NOT_SHARED = "KEY_NOT_SHARED"  # encryption cannot begin: a member may lack the leader's first key
 
 
 class Alarms:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
+import grpc
 import pytest
 
 from quorumlog import open as open_log
-from quorumlog.client import Client, InvalidRequest
+from quorumlog.client import Client, InvalidRequest, QuorumlogError
 from tests.cluster.load import Load
 from tests.cluster.test_backup import quorumlog
 from tests.cluster.test_damage import alarms, content, flip, sealed_logs, verify
@@ -90,3 +92,57 @@ def test_a_node_without_the_key_hands_over_and_still_repairs(
     assert cluster.replica(lacking).values("t") == sent
     cluster.stop()
     assert quorumlog("verify", str(cluster[lacking].data))["findings"] == []
+
+
+def test_encryption_begins_when_every_member_has_the_first_key(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster, keys = start_cluster(), write_keys(tmp_path / "keys", OLD)
+
+    def restart_with_key(node_id: str) -> None:
+        cluster[node_id].stop()
+        cluster[node_id].environment["QUORUMLOG_ENCRYPTION__KEY_FILE"] = keys
+        cluster.start(node_id)
+
+    def leads(node_id: str) -> bool:
+        with suppress(QuorumlogError):
+            client.transfer_leadership(node_id)
+        return cluster.wait_for_leader() == node_id
+
+    with Client(cluster.bootstrap_servers) as client, client.producer() as producer:
+        client.create_topic("t")
+        producer.send("t", b"before")
+        restart_with_key("n1")
+        eventually(lambda: leads("n1"), "n1 leads", 30)
+        producer.send("t", b"meanwhile")
+        eventually(lambda: len(cluster.replica("n2").values("t")) == 2, "a node without the key reads it", 30)
+        eventually(lambda: "KEY_NOT_SHARED" in (alarms(cluster, "n1") or ()), "the alarm is raised", 30)
+        restart_with_key("n2")
+        restart_with_key("n3")
+        eventually(lambda: all(node.key_id for node in client.status().nodes), "all use the key", 30)
+        producer.send("t", SECRET.encode())
+        eventually(lambda: not any(node.alarms for node in client.status().nodes), "the alarm ends", 30)
+    assert not files_with(tmp_path, SECRET.encode())
+
+
+def test_a_new_cluster_refuses_records_until_every_member_has_the_key(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(serving=False)
+    for node in cluster:
+        own = OLD if node.node_id == "n1" else NEW
+        node.environment["QUORUMLOG_ENCRYPTION__KEY_FILE"] = write_keys(tmp_path / node.node_id, own)
+    cluster.start()
+    leader = cluster.wait_for_leader()
+    cluster.replica(leader).create_topic("t")
+    eventually(lambda: "KEY_NOT_SHARED" in (alarms(cluster, leader) or ()), "the alarm is raised", 30)
+    with pytest.raises(grpc.RpcError, match="is missing on"):
+        cluster.replica(leader).produce("t", [SECRET.encode()])
+
+    for node in cluster:
+        write_keys(tmp_path / node.node_id, OLD, NEW)
+    with Client(cluster.bootstrap_servers) as client, client.producer() as producer:
+        eventually(lambda: all(node.key_id for node in client.status().nodes), "all use the key", 30)
+        cluster[leader].kill()  # the next leader needs no answer from it
+        assert producer.send("t", SECRET.encode()).offset == 0
+    assert not files_with(tmp_path, SECRET.encode())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -10,6 +11,7 @@ from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.call import Call, parse
 from quorumlog.node.service.cluster import StatusSource
 from quorumlog.node.service.rights import audit_request
+from quorumlog.node.service.settings.first_key import FirstKey, check_members
 from quorumlog.node.service.write import Write, WriteRouter, run_alone
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import NO_KEY, Method
@@ -26,6 +28,12 @@ class KeyService:
         self._router = router
         self._statuses = statuses
         self._write_timeout_s = write_timeout_s
+        self._choosing = asyncio.Lock()  # so that the first key never replaces an operator's choice
+        self._first = FirstKey(raft_group, statuses, self._choosing)
+
+    def stop(self) -> None:
+        """Choose no first key any more."""
+        self._first.stop()
 
     async def use(self, raw: bytes, call: Call) -> bytes:
         """Replicate the choice of a key, if every member has it."""
@@ -35,22 +43,14 @@ class KeyService:
 
         async def apply(left_s: float) -> bytes:
             if request.key_id != NO_KEY:
-                await self._check_members(request.key_id, left_s / 2)
-            committed, _ = await run_alone(self._raft_group, entry_pb2.Operation(use_key=use), left_s / 2)
+                await check_members(self._statuses, use.key_id, left_s / 2)
+            async with self._choosing:
+                committed, _ = await run_alone(self._raft_group, entry_pb2.Operation(use_key=use), left_s / 2)
             token = token_at(self._raft_group.machine, committed.index)
             return service_pb2.UseKeyResponse(token=token).SerializeToString()
 
         timeout_s = call.time_left_s(self._write_timeout_s)
         return await self._router.submit(Write(Method.USE_KEY, raw, call, timeout_s, apply))
-
-    async def _check_members(self, key_id: str, timeout_s: float) -> None:
-        nodes = (await self._statuses.gather(timeout_s)).nodes
-        if absent := ", ".join(node.node_id for node in nodes if not node.reachable):
-            problem = f"no answer from {absent}: start the node, or remove it from the cluster"
-            raise Refusal(Reason.BAD_REQUEST, f"every member needs key {key_id}; {problem}")
-        if lacking := ", ".join(node.node_id for node in nodes if key_id not in node.key_ids):
-            advice = "add it there, and wait until `quorumlog key ls` shows it"
-            raise Refusal(Reason.BAD_REQUEST, f"key {key_id} is missing on {lacking}: {advice}")
 
 
 def _parse_id(text: str) -> int:
