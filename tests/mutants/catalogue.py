@@ -19,7 +19,7 @@ REVIEWED: Final[Sequence[Mutant]] = (
         before="return self._journal.term_at(message.base - 1) == message.previous_term",
         after="return False",
         tests=_RAFT,
-        runs=Runs("retention"),
+        runs=Runs("snapshots"),
     ),
     Mutant(
         name="a-learner-promoted-too-early",
@@ -74,7 +74,7 @@ REVIEWED: Final[Sequence[Mutant]] = (
         before="pending.target = min(pending.target, last_index)",
         after="pass",
         tests=("tests/storage", "tests/raft/test_scenarios.py"),
-        runs=Runs("slow-disks"),
+        runs=Runs("elections"),
     ),
     Mutant(
         name="a-vote-although-a-leader-is-heard",
@@ -83,7 +83,7 @@ REVIEWED: Final[Sequence[Mutant]] = (
         before="and self._election.hears_leader",
         after="and False",
         tests=_RAFT,
-        runs=Runs("members"),
+        runs=Runs("elections"),
     ),
 )
 
@@ -125,7 +125,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="return not member.directory_id or member.directory_id == identity.directory_id",
         after="return True",
         tests=_RAFT,
-        runs=Runs("wiped"),
+        runs=Runs("changes"),
     ),
     Mutant(
         name="a-message-of-an-older-term-is-taken",
@@ -144,6 +144,10 @@ OURS: Final[Sequence[Mutant]] = (
         after="if False:",
         tests=_RAFT,
         runs=Runs("late"),
+        unseen={
+            "runs": "a second guard: Transport.received passes on only the current session's messages, "
+            "and tells the replica of each new session in the same call that opens it"
+        },
     ),
     Mutant(
         name="a-vote-without-a-state",
@@ -211,7 +215,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="return claim.term == self._engine.term and",
         after="return",
         tests=_RAFT,
-        runs=Runs("slow-disks"),
+        runs=Runs("elections"),
     ),
     Mutant(
         name="an-own-sync-proves-the-tail-that-was-replaced",
@@ -220,7 +224,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="pending.position = min(pending.position, segment.end_of(last_index))",
         after="pass",
         tests=("tests/storage", "tests/raft/test_scenarios.py"),
-        runs=Runs("slow-disks"),
+        runs=Runs("elections"),
     ),
     Mutant(
         name="a-claim-kept-from-the-session-before",
@@ -240,7 +244,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="if self.is_pending:",
         after="if False:",
         tests=_RAFT,
-        runs=Runs("members", nodes=5),
+        runs=Runs("changes"),
     ),
     Mutant(
         name="a-configuration-survives-its-truncation",
@@ -343,7 +347,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="if position != len(incoming.data):",
         after="if False:",
         tests=_RAFT,
-        runs=Runs("retention"),
+        runs=Runs("snapshots"),
     ),
     # Storage.
     Mutant(
@@ -463,7 +467,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="self.recent[1 - RECENT_BATCHES :]",
         after="self.recent[2 - RECENT_BATCHES :]",
         tests=("tests/machine/test_producers.py", "tests/machine/test_machine.py"),
-        runs=Runs("crashes"),
+        runs=Runs("retries"),
     ),
     Mutant(
         name="an-older-epoch-appends",

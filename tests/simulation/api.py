@@ -224,6 +224,8 @@ class OpenCall:
         self._calls.cluster.events.at(self.now, node.loop, step, *args)
 
     def _to_client(self, answer: Answer) -> None:
+        if self.node.name in self._calls.muted:
+            self.sever()
         if self._is_severed():
             return
         arrival = max(self.now + self._calls.delay(), self._last_answer)
@@ -372,6 +374,7 @@ class Calls:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.cut: set[str] = set()  # nodes that clients do not reach
+        self.muted: set[str] = set()  # nodes whose responses are lost, each with its connection
         self._open: dict[str, list[OpenCall]] = {name: [] for name in cluster.names}
 
     def delay(self) -> float:

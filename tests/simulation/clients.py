@@ -105,7 +105,9 @@ class Producer(Client):
         self, cluster: Cluster, name: str, topic: str, partitions: int, rate: float, size: int
     ) -> None:
         super().__init__(cluster, name)
-        options = ProducerOptions(delivery_timeout_ms=int(DELIVERY_TIMEOUT_S * 1000))
+        options = ProducerOptions(
+            delivery_timeout_ms=int(DELIVERY_TIMEOUT_S * 1000), max_batch_size=cluster.batch_bytes
+        )
         self.core = ProducerCore(options, self.random.random)
         self._topic = topic
         self._partitions = partitions
@@ -164,7 +166,7 @@ class Producer(Client):
         while self._generating:
             await asyncio.sleep(self.random.expovariate(self._rate))
             if self._generating and len(self._values) < PENDING_BATCHES_MAX:
-                self.send(self.random.choice((1, 1, 1, 2, 5)))
+                self.send(self.random.choice((1, 1, 1, 2, self.cluster.burst_count)))
 
     async def _write(self) -> None:
         while True:
@@ -225,6 +227,7 @@ class Producer(Client):
                 self._drop(answer or errors.Unavailable("the node ended the stream"))
                 return
             response = service_pb2.ProduceResponse.FromString(answer)
+            self._check_repeats(response)
             self.core.on_response(response, self.now, target.address)
             redirect, self.core.redirect = self.core.redirect, None
             if redirect is not None:
@@ -232,6 +235,14 @@ class Producer(Client):
                 return
             self.good(target, leader)
             self._wake.set()
+
+    def _check_repeats(self, response: service_pb2.ProduceResponse) -> None:
+        """The cluster recognizes the repeat of every batch that the client's window can hold."""
+        for batch, result in zip(self.core.in_flight[0].batches, response.results, strict=True):
+            if result.failure.reason == "OUT_OF_SEQUENCE" and not batch.done:
+                is_passed = int(result.failure.metadata["expected"]) > batch.sequence
+                if is_passed and self._values[batch][0] in self.cluster.history.in_log:
+                    self.cluster.fail(f"{self.name}: a repeat is not recognized: {result.failure.message}")
 
     def _drop(self, error: QuorumlogError) -> None:
         assert self._call is not None
@@ -304,6 +315,14 @@ class Consumer(Client):
         )
         return consistency, min_index, floor
 
+    async def _ask(self, address: str, method: str, request: bytes, consistency: str) -> bytes:
+        began_s = self.now
+        raw, _ = await self.cluster.calls.unary(self.loop, address, method, request, ATTEMPT_TIMEOUT_S)
+        if consistency == "linearizable":
+            for observer in self.cluster.on_linearizable_read:
+                observer(f"{self.name} at {address}", began_s)
+        return raw
+
     async def _ask_end(self, address: str) -> None:
         consistency, min_index, floor = self._drawn_consistency()
         request = service_pb2.ListOffsetsRequest(
@@ -312,9 +331,7 @@ class Consumer(Client):
             consistency=f"CONSISTENCY_{consistency.upper()}",  # type: ignore[arg-type]
             after=[token_of(min_index)],
         )
-        raw, _ = await self.cluster.calls.unary(
-            self.loop, address, "ListOffsets", request.SerializeToString(), ATTEMPT_TIMEOUT_S
-        )
+        raw = await self._ask(address, "ListOffsets", request.SerializeToString(), consistency)
         response = service_pb2.ListOffsetsResponse.FromString(raw)
         who = f"{self.name} ({consistency}) at {address}"
         self.cluster.history.end_told(
@@ -336,9 +353,7 @@ class Consumer(Client):
             consistency=f"CONSISTENCY_{consistency.upper()}",  # type: ignore[arg-type]
             after=[token_of(min_index)],
         )
-        raw, _ = await self.cluster.calls.unary(
-            self.loop, address, "Fetch", request.SerializeToString(), ATTEMPT_TIMEOUT_S
-        )
+        raw = await self._ask(address, "Fetch", request.SerializeToString(), consistency)
         response = service_pb2.FetchResponse.FromString(raw)
         who = f"{self.name} ({consistency}) at {address}"
         self.cluster.history.read(

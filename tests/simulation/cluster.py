@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from quorumlog.raft.config import KEEP_EVERYTHING
 from quorumlog.storage.keyring import NO_KEYS
-from quorumlog.storage.log import LogOptions
+from quorumlog.storage.log import Log, LogOptions
 from tests.simulation.api import Calls
 from tests.simulation.events import Events
 from tests.simulation.history import History, Violation
@@ -58,6 +58,10 @@ class Cluster:
         self.keyring = NO_KEYS
         self.retention = KEEP_EVERYTHING
         self.on_ended: Callable[[Node], None] = lambda node: None
+        self.on_linearizable_read: list[Callable[[str, float], None]] = []  # the reader, and when it began
+        self.log_class = Log
+        self.batch_bytes = 1 << 20  # of producers; only full batches are pipelined
+        self.burst_count = 5  # the most records that a producer sends at once
         self.linearizable: Sequence[str] = ("linearizable",)
         self.directory_ids: set[bytes] = set()  # that were drawn
         self.keeps_images = False  # of the disks, one with each start
@@ -201,6 +205,7 @@ class Cluster:
         self.network.slow.clear()
         self.network.lag.clear()
         self.calls.cut.clear()
+        self.calls.muted.clear()
 
 
 def role_of(node: Node) -> int:

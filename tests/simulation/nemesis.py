@@ -4,6 +4,9 @@ A mix names the kinds of fault that it is made of, with weights; the seed scales
 kinds, and draws how often anything happens. (If every run had a little of everything, some defects were
 never found: they need much of one thing and nothing else.) Each fault ends by itself after a while; processes
 that end are started again, as a supervisor would.
+
+Some windows are too short to be hit by chance. An ambush waits for a message of the protocol, and strikes
+while that message is in flight.
 """
 
 from __future__ import annotations
@@ -15,7 +18,9 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
+from quorumlog.proto.peer_pb2 import PeerMessage
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED
+from tests.simulation.network import End
 from tests.simulation.node import EXIT_OTHER, LOSSES, SPARED, Node
 from tests.simulation.operations import Operator
 from tests.support.simulated_disk import UNLIMITED
@@ -25,8 +30,10 @@ if TYPE_CHECKING:
 
 Weights = Mapping[str, float]
 
-# Faults that may hit a majority at any moment without the loss of an acknowledged record.
 RESTART_S: Final = 0.1  # a supervisor's delay once nothing is wrong any more
+AMBUSH_S: Final = 10.0  # how long an ambush waits
+
+# Faults that may hit a majority at any moment without the loss of an acknowledged record.
 PROCESS: Final[Weights] = {"kill": 3, "kill-in-step": 3, "pause": 2, "sleepwalk": 1, "stop": 1}
 NETWORK: Final[Weights] = {
     "break": 3, "half-open": 2, "partition": 2, "one-way": 2, "bridge": 1, "isolate-leader": 2, "lag": 2,
@@ -95,6 +102,10 @@ MIXES: Final[Mapping[str, Weights]] = {
     # old state goes unnoticed if all nodes that know better have restarted (decision 11).
     "old-images": {"old-image": 2, "old-image-of-the-witness": 5, "isolate-leader": 1, "break": 1},
     "old-copies": {"old-copy": 3, "old-copy-of-the-witness": 4, "power": 1, "isolate-leader": 1, "kill": 3},
+    "elections": {"late-candidate": 3, "depose-slow-leader": 3, "crash-at-vote": 1},
+    "snapshots": {"fall-behind": 4, "disturb-snapshot": 3, "lag": 1},
+    "changes": {"race-changes": 2, "wipe-at-promotion": 3, "isolate-leader": 0.5},
+    "retries": {"lose-responses": 4, "client-reset": 1, "kill": 1},
     "everything": {**PROCESS, **NETWORK, **POWER, **DISK, **CLIENTS, **MEMBERS, "clock-jump": 1},
 }
 
@@ -109,6 +120,7 @@ class Nemesis:
         self.random = cluster.random
         self._end = cluster.events.now + seconds
         self._stopped = False
+        self._ambushes: set[str] = set()
         self._kinds: dict[str, Callable[[], bool]] = {
             name.removeprefix("_do_").replace("_", "-"): getattr(self, name)
             for name in dir(self)
@@ -206,6 +218,44 @@ class Nemesis:
 
     def _both_ways(self, one: str, other: str) -> list[tuple[str, str]]:
         return [(one, other), (other, one)]
+
+    def _ambush(self, awaited: Callable[[End, PeerMessage], bool], strike: Callable[[End], object]) -> bool:
+        """Strike once, right after a node has sent the awaited message; `strike` gets the sender's end.
+
+        False: an ambush of this kind is waiting already.
+        """
+        observers, kind = self.cluster.network.on_sent, strike.__qualname__
+        if kind in self._ambushes:
+            return False
+
+        def leave() -> None:
+            if look in observers:
+                observers.remove(look)
+                self._ambushes.remove(kind)
+
+        def look(end: End, message: PeerMessage, _attached_bytes: int) -> None:
+            if awaited(end, message):
+                leave()
+                self._later(0.0, lambda: strike(end))
+
+        observers.append(look)
+        self._ambushes.add(kind)
+        self.cluster.events.after(AMBUSH_S, leave)
+        return True
+
+    def _others(self, name: str) -> list[str]:
+        return [other for other in self.cluster.names if other != name]
+
+    def _slow_down(self, node: Node, slowest_s: float, seconds: float) -> None:
+        node.disk_delay = (slowest_s / 4, slowest_s)
+        self._later(seconds, lambda: setattr(node, "disk_delay", None))
+
+    def _crash(self, node: Node) -> None:
+        if node.running:
+            node.kill(power_loss=self.random.random() < 0.5)
+
+    def _crash_either(self, end: End) -> None:
+        self._crash(self.cluster.nodes[self.random.choice((end.name, end.other_name))])
 
     # Processes
 
@@ -382,7 +432,95 @@ class Nemesis:
         self._later(self._while(), lambda: self.cluster.network.slow.pop(pair, None) and None)
         return True
 
+    # Elections
+
+    def _do_late_candidate(self) -> bool:
+        """The leader is silent until a node stands. Then it is heard again, before the candidate is."""
+        leader, network = self.cluster.leader, self.cluster.network
+        if leader is None or self.cluster.blocked:
+            return False
+        silenced = [(leader.name, other) for other in self._others(leader.name)]
+
+        def strike(end: End) -> None:
+            network.unblock(silenced)
+            self._block([(end.name, other) for other in self._others(end.name)], self._while())
+
+        self._ambush(lambda end, message: message.HasField("request_vote"), strike)
+        return self._block(silenced, 2.0)
+
+    def _do_depose_slow_leader(self) -> bool:
+        """A leader is cut off until it has a successor, which replaces entries that it is still syncing."""
+        leader = self.cluster.leader
+        if leader is None or self.cluster.blocked:
+            return False
+        term = leader.consensus.term
+        self._slow_down(leader, self.random.choice((0.5, 2.0)), 3.0)
+        self._isolate_leader(3.0)
+        blocked = self.cluster.blocked
+        self._ambush(
+            lambda end, message: message.HasField("append_entries") and message.term > term,
+            lambda end: self.cluster.network.unblock(blocked),
+        )
+        return True
+
+    def _do_crash_at_vote(self) -> bool:
+        """A voter or its candidate crashes while the vote is in flight."""
+        return self._ambush(lambda end, message: message.HasField("vote"), self._crash_either)
+
+    # Snapshots
+
+    def _do_fall_behind(self) -> bool:
+        """A follower with a slow disk is cut off until the leader drops entries that it has not acknowledged.
+
+        Then it crashes and returns. If only its replies were lost, it holds what the snapshot covers.
+        """
+        leader = self.cluster.leader
+        if leader is None or self.cluster.blocked:
+            return False
+        node = self.cluster.nodes[self.random.choice(self._others(leader.name))]
+        log, end_s = leader.consensus.log, self.cluster.events.now + AMBUSH_S
+        ways = self._both_ways(node.name, leader.name)[: self.random.choice((1, 2))]
+        acknowledged = log.last_index
+
+        def look() -> None:
+            if log.first_index <= acknowledged + 1 and self.cluster.events.now < end_s:
+                self._later(0.05, look)
+                return
+            self.cluster.network.unblock(ways)
+            node.disk_delay = None
+            self._crash(node)
+
+        self.cluster.trace(f"nemesis: {node.name} falls behind")
+        node.disk_delay = (0.1, self.random.choice((0.2, 3.0)))
+        self.cluster.block(ways)
+        look()
+        return True
+
+    def _do_disturb_snapshot(self) -> bool:
+        """Amid a snapshot the replies become late, the connection breaks, or one of the two nodes crashes."""
+
+        def strike(end: End) -> None:
+            draw = self.random.random()
+            if draw < 0.6:
+                end.late = self.random.uniform(0.5, 2.0)
+                self.cluster.events.after(4.0, setattr, end, "late", 0.0)
+            elif draw < 0.8:
+                self.cluster.network.break_between(end.name, end.other_name)
+            else:
+                self._crash_either(end)
+
+        position = self.random.randrange(1000)
+        return self._ambush(lambda end, message: message.install_snapshot.position > position, strike)
+
     # Clients
+
+    def _do_lose_responses(self) -> bool:
+        """Requests reach a node, and its responses are lost."""
+        node = self._victim()
+        if node is not None:
+            self.cluster.calls.muted.add(node.name)
+            self._later(self._while(), lambda: self.cluster.calls.muted.discard(node.name))
+        return node is not None
 
     def _do_client_cut(self) -> bool:
         name = self._node().name
@@ -415,6 +553,38 @@ class Nemesis:
         node.wipe()
         node.start()
         return self.operator.begin(self.operator.replace(node, self._while()))
+
+    def _do_race_changes(self) -> bool:
+        """Two operators change the members at the same moment."""
+        return self.operator.begin(self.operator.race())
+
+    def _do_wipe_at_promotion(self) -> bool:
+        """A node is replaced. Its new disk dies while its promotion waits for the others' slow disks."""
+        if self.operator.is_busy:
+            return False
+        node, nodes, slow = self._node(), self.cluster.nodes, self.cluster.network.slow
+        old_directory_id = node.directory_id
+
+        def is_promoted(end: End, message: PeerMessage) -> bool:
+            member = nodes[end.name].consensus.members.get(node.name)
+            is_bound = member is not None and member.directory_id not in (b"", old_directory_id)
+            return is_bound and message.HasField("append_entries")
+
+        def strike(end: End) -> None:
+            for name in self._others(node.name):
+                if name != end.name:
+                    self._slow_down(nodes[name], 3.0, 1.0)
+            node.wipe()
+            node.start()
+            slow[end.name, node.name] = self.random.uniform(2e4, 2e5)
+            self._later(3.0, lambda: slow.pop((end.name, node.name), None) and None)
+            self.operator.give_up()
+            self.operator.begin(self.operator.replace(node, 3.0))
+
+        late_s = self.random.uniform(0.0, 1.0)
+        return self._ambush(is_promoted, strike) and self.operator.begin(
+            self.operator.replace(node, 0.0, late_s)
+        )
 
     def _do_wipe_the_witness(self) -> bool:
         """A disk dies while the nodes with its entries are cut off: the others and it are no majority."""
@@ -543,9 +713,7 @@ class Nemesis:
     # Disks and clocks
 
     def _do_slow_disk(self) -> bool:
-        node, slowest = self._node(), self.random.choice((0.05, 0.2, 0.5, 1.0, 3.0))
-        node.disk_delay = (slowest / 4, slowest)
-        self._later(2 * self._while(), lambda: setattr(node, "disk_delay", None))
+        self._slow_down(self._node(), self.random.choice((0.05, 0.2, 0.5, 1.0, 3.0)), 2 * self._while())
         return True
 
     def _do_fsync_error(self) -> bool:

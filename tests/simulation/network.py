@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
 
 Tamper = Callable[[str, str, PeerMessage, bytes | None], bytes | None]  # sender, receiver, ...
+Observer = Callable[["End", PeerMessage, int], None]  # the last: bytes of the attachment
 Factory = Callable[[], asyncio.BufferedProtocol]
 
 PORT = 9651
@@ -124,6 +125,7 @@ class End(asyncio.Transport):
     def _carry(self, data: bytes) -> None:
         network, other = self._network, self.other
         assert other is not None
+        self._show(network.on_sent, data)
         if network.is_watched:
             seen = network.watch(self.name, other.name, data)
             if seen is None:
@@ -153,7 +155,14 @@ class End(asyncio.Transport):
             self._held.append(data)
             return
         self.other.left(len(data))
+        self._show(self._network.on_arrived, data)
         self._deliver(data)
+
+    def _show(self, observers: Sequence[Observer], data: bytes) -> None:
+        if observers:
+            message, end = _message_in(data)
+            for observer in tuple(observers):
+                observer(self, message, len(data) - end)
 
     def release(self) -> None:
         """The direction is open again: deliver the held bytes."""
@@ -239,6 +248,8 @@ class Network:
         self.intercept: Callable[[str, str, PeerMessage], bool] | None = None  # True: lose this message
         self.tamper: Tamper | None = None  # gives the attachment that arrives, or raises Lost
         self.trace_messages = False
+        self.on_sent: list[Observer] = []  # called within the sender's step
+        self.on_arrived: list[Observer] = []  # called before the receiver takes the message
 
     @property
     def now(self) -> float:
@@ -271,8 +282,8 @@ class Network:
 
     def watch(self, sender: str, receiver: str, data: bytes) -> bytes | None:
         """Show a message (each write is one) to the observers; return the bytes to send, None: nothing."""
-        end = PREFIX.size + PREFIX.unpack_from(data)[0]
-        message, attachment = PeerMessage.FromString(data[PREFIX.size : end]), data[end:]
+        message, end = _message_in(data)
+        attachment = data[end:]
         if self.trace_messages and not message.HasField("hello"):
             text = " ".join(str(message).split())
             more = f" + {len(attachment)} bytes" if attachment else ""
@@ -347,6 +358,12 @@ class Network:
         for end in list(self.ends):
             if (end.other_name, end.name) in directions:
                 self.at(self.now + self.delay(), end.loop, end.release)
+
+
+def _message_in(data: bytes) -> tuple[PeerMessage, int]:
+    """Return the message of one write, and where its attachment begins."""
+    end = PREFIX.size + PREFIX.unpack_from(data)[0]
+    return PeerMessage.FromString(data[PREFIX.size : end]), end
 
 
 __all__ = ["Buffer", "Conditions", "End", "Network", "NodeLoop"]

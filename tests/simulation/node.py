@@ -114,7 +114,7 @@ class Process:
         node.directory_id = directory.directory_id
         identity = directory.log_identity(IDENTITY.cluster_id)
         options, create = node.cluster.log_options, not directory.is_complete
-        self.log = Log.open(directory.group, identity, node.disk, options, create=create)
+        self.log = node.cluster.log_class.open(directory.group, identity, node.disk, options, create=create)
         self.machine = node.make_machine(self.log)
         make, draw = partial(ObservedHardState, node), node.cluster.random.randbytes
         hard_state = directory.open_hard_state(self.log, make, draw)

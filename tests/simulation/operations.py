@@ -38,43 +38,64 @@ class Operator(Client):
         self._task = self.loop.spawn(work)
         return True
 
+    def give_up(self) -> None:
+        """Stop what is being done."""
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+
     async def transfer(self, target: str) -> None:
         """Ask for it once; that it fails is fine."""
         request = service_pb2.TransferLeadershipRequest(target=target, timeout_ms=2000)
         await self._ask("TransferLeadership", request.SerializeToString())
 
-    async def replace(self, node: Node, after_s: float = 0.0) -> None:
-        """Remove a node, and add what comes back under its name, which has an empty disk."""
+    async def replace(self, node: Node, after_s: float = 0.0, late_s: float = 0.0) -> None:
+        """Remove a node, and add what comes back under its name, which has an empty disk.
+
+        `late_s`: the new machine responds only so long after its start.
+        """
         await asyncio.sleep(after_s)
-        await self._until_is_member(node, wanted=False)
+        await self._until_is_member(node.name, wanted=False)
         node.wipe()
         node.start()
+        if late_s:
+            node.pause(late_s)
         await self.add(node)
+
+    async def race(self) -> None:
+        """Add two machines that do not exist, both at once, and remove them in the same way."""
+
+        async def add_and_remove(name: str) -> None:
+            add = service_pb2.AddMemberRequest(node_id=name, peer_address=f"{name}:{PORT}", timeout_ms=500)
+            await self._ask("AddMember", add.SerializeToString())
+            await self._until_is_member(name, wanted=False)
+
+        await asyncio.gather(add_and_remove("absent1"), add_and_remove("absent2"))
 
     async def add(self, node: Node) -> None:
         """Add a node, and wait until it counts."""
         if not node.running:
             node.start()
-        await self._until_is_member(node, wanted=True)
+        await self._until_is_member(node.name, wanted=True)
         self.cluster.trace(f"operator: {node.name} is a full member")
 
     async def remove_for_good(self, node: Node) -> None:
         """Remove a node; its machine goes."""
-        await self._until_is_member(node, wanted=False)
+        await self._until_is_member(node.name, wanted=False)
         self.cluster.trace(f"operator: {node.name} is gone")
         if node.running:
             node.kill()
         node.powered = False
         self.cluster.names.remove(node.name)
 
-    async def _until_is_member(self, node: Node, *, wanted: bool) -> None:
+    async def _until_is_member(self, name: str, *, wanted: bool) -> None:
         if wanted:
             add = service_pb2.AddMemberRequest(
-                node_id=node.name, peer_address=f"{node.name}:{PORT}", timeout_ms=int(CALL_S * 1000)
+                node_id=name, peer_address=f"{name}:{PORT}", timeout_ms=int(CALL_S * 1000)
             )
             method, raw = "AddMember", add.SerializeToString()
         else:
-            remove = service_pb2.RemoveMemberRequest(node_id=node.name, timeout_ms=int(CALL_S * 1000))
+            remove = service_pb2.RemoveMemberRequest(node_id=name, timeout_ms=int(CALL_S * 1000))
             method, raw = "RemoveMember", remove.SerializeToString()
         done = False
         while not done:

@@ -15,6 +15,7 @@ from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, Quorumlo
 from quorumlog.node.service.cleaner import cleaner, compactor, log_front
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.raft.config import DAY_S, RetentionLimits
+from quorumlog.raft.replication import snapshot_sender
 from quorumlog.storage.log import LogOptions
 from tests.simulation.bit_rot import BitRot, has_bit_rot
 from tests.simulation.clients import ATTEMPT_TIMEOUT_S, Censor, Client, Consumer, Producer
@@ -24,6 +25,8 @@ from tests.simulation.history import Violation
 from tests.simulation.keys import KeyRotator, is_encrypted
 from tests.simulation.mixed_builds import MixedBuilds
 from tests.simulation.nemesis import MIXES, Nemesis
+from tests.simulation.observed_log import ObservedLog
+from tests.simulation.protocol import Protocol
 from tests.simulation.queues import DEAD, QueueWorkers
 from tests.simulation.transactions import Relay, Teller
 
@@ -32,6 +35,7 @@ SECONDS: Final = 30.0
 CLEANER_PAUSE_S: Final = cleaner.PAUSE_S
 LEAST_BYTES: Final = compactor.LEAST_BYTES
 FRONT_BYTES: Final = log_front.LEAST_BYTES
+PIECE_BYTES: Final = snapshot_sender.PIECE_BYTES
 # Once everything heals: until a node leads and a write is acknowledged; until all nodes are level.
 SERVES_WITHIN_S: Final = 10.0
 LEVEL_WITHIN_S: Final = 60.0
@@ -70,6 +74,8 @@ class Run:
     ) -> None:
         self.outcome = Outcome(seed, nodes)
         self.cluster = Cluster(nodes, seed, traced=traced)
+        self.cluster.log_class = ObservedLog
+        Protocol(self.cluster)
         self._random = self.cluster.random
         self.mix = mix or self._random.choice(sorted(MIXES))
         self.outcome.mix = self.mix
@@ -110,6 +116,13 @@ class Run:
             replay_bytes = draw.choice((0, 2_000, 20_000))
             cluster.retention = RetentionLimits(size, replay_bytes=replay_bytes, clean_undo_s=undo_s)
             cluster.history.keys = draw.choice((1, 3, 20))
+        if self.mix in ("snapshots", "changes"):
+            cluster.log_options = replace(cluster.log_options, segment_entries=draw.choice((5, 10)))
+        if self.mix == "snapshots":
+            cluster.retention = RetentionLimits(draw.choice((1, 20_000)))
+            snapshot_sender.PIECE_BYTES = draw.choice((32, 128))
+        if self.mix == "retries":  # bursts fill a producer's window
+            cluster.batch_bytes, cluster.burst_count = 1, 8
         if self.mix == "clean":
             replay_bytes = draw.choice((0, 2_000, 20_000))
             reclaim_within_s = 2.0 if cluster.seed % 4 == 1 else DAY_S
@@ -125,6 +138,8 @@ class Run:
             Audit(self.cluster, TOPIC).check()
         except Violation as violation:
             self.outcome.violation = str(violation)
+        finally:
+            snapshot_sender.PIECE_BYTES = PIECE_BYTES
         self._sum_up(time.process_time() - began)
         return self.outcome
 
