@@ -6,6 +6,7 @@ It reads a job from its input, as JSON, and writes JSON lines: progress, then th
 from __future__ import annotations
 
 import asyncio
+import datetime as dt
 import json
 import signal
 import sys
@@ -21,6 +22,7 @@ from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.directory_reader import read_directory
 from quorumlog.backup.index import Backup, BackupError
 from quorumlog.backup.maker import BackupMaker, Source
+from quorumlog.backup.pruner import prune
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import Target, open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
@@ -69,7 +71,7 @@ def _outcome_of(job: Mapping[str, Any]) -> dict[str, object]:
 def _make(job: Mapping[str, Any], target: Target) -> object:
     async def make(source: Source) -> Backup:
         return await BackupMaker(
-            source, target, job["bytes_per_s"], Progress(), is_full=job.get("full", False)
+            source, target, job["bytes_per_s"], Progress(), is_full=job.get("full", False), warn=_warn
         ).make()
 
     async def make_of_cluster() -> Backup:
@@ -84,7 +86,13 @@ def _make(job: Mapping[str, Any], target: Target) -> object:
 
 
 def _list(_job: Mapping[str, Any], target: Target) -> object:
-    return [_described(backup) for backup in all_backups(target, lambda problem: _tell(warning=problem))]
+    return [_described(backup) for backup in all_backups(target, _warn)]
+
+
+def _prune(job: Mapping[str, Any], target: Target) -> object:
+    within = None if job["keep_within_s"] is None else dt.timedelta(seconds=job["keep_within_s"])
+    pruned = prune(target, keep_last=job["keep_last"], keep_within=within, dry_run=job["dry_run"])
+    return {**asdict(pruned), "dry_run": job["dry_run"]}
 
 
 def _inspect(job: Mapping[str, Any], _target: Target) -> object:
@@ -147,6 +155,7 @@ _JOBS: Final = {
     "make": _make,
     "inspect": _inspect,
     "list": _list,
+    "prune": _prune,
     "verify": _verify,
     "restore": _restore,
     "restore_topic": _restore_topic,
@@ -154,12 +163,11 @@ _JOBS: Final = {
 
 
 def _described(backup: Backup) -> dict[str, Any]:
-    fields = asdict(backup)
     topics = [
         {"name": topic.name, "records": sum(topic.ends), "bytes": sum(file.size for file in topic.files)}
         for topic in backup.topics
     ]
-    shown = {name: fields[name] for name in ("id", "cluster", "raft_index", "time_ms")}
+    shown = {name: getattr(backup, name) for name in ("id", "cluster", "raft_index", "time_ms")}
     return {**shown, "bytes": backup.size, "topics": topics}
 
 
@@ -174,6 +182,10 @@ class Progress:
         if now_s - self._told_s >= TELL_S:
             self._told_s = now_s
             _tell(done=done, topic=topic)
+
+
+def _warn(problem: str) -> None:
+    _tell(warning=problem)
 
 
 def _tell(**fields: object) -> None:

@@ -9,6 +9,7 @@ from quorumlog.backup.index import ID, Backup, BackupError
 from quorumlog.backup.target import Target
 
 BACKUPS: Final = "backups"
+UNFINISHED: Final = "unfinished"  # how far interrupted backups came
 
 
 def index_name(backup_id: str) -> str:

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base import errors
 from quorumlog.client.connection.endpoints import Target
+from quorumlog.node.raft_group.backup_leases import LEASE_S
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.token import NO_TOKEN, Token
 
 FETCH_BYTES: Final = 8 << 20
 NEW_S: Final = 0.1
+RENEW_S: Final = LEASE_S / 4  # a renewal may fail without ending the lease
 
 
 class ClusterReader:
@@ -25,27 +29,75 @@ class ClusterReader:
         self._client = client
         self._connection = client._connection  # only it has batches as they are stored
         self._token = NO_TOKEN
+        self._lease_id = 0
+        self._leader = ""  # its address
         self.overtaken: set[int] = set()
+        self.is_leased = False
+
+    @asynccontextmanager
+    async def lease(self) -> AsyncIterator[None]:
+        """Have the leader postpone retention and compaction, from the next state on."""
+        self._lease_id = 1 + secrets.randbits(63)
+        renewing = asyncio.create_task(self._renew())
+        try:
+            yield
+        finally:
+            renewing.cancel()
+            await asyncio.wait([renewing])
+            await self._step(service_pb2.LEASE_STEP_RELEASE)
+            self._lease_id = 0
+
+    async def _renew(self) -> None:
+        while True:
+            await asyncio.sleep(RENEW_S)
+            piece = await self._step(service_pb2.LEASE_STEP_RENEW)
+            if piece.data:  # an older node: it has no leases, and sends its state each time
+                return
+            if not piece.is_leased:
+                self.is_leased = False
+                with suppress(errors.QuorumlogError):
+                    await self._find_leader()
+
+    async def _step(self, step: service_pb2.LeaseStep) -> service_pb2.StatePiece:
+        """Renew or release the lease. A failure only loses it."""
+        piece = None
+        if self._leader:
+            request = service_pb2.ReadStateRequest(lease_id=self._lease_id, lease_step=step)
+            with suppress(errors.QuorumlogError, TimeoutError):
+                stream = self._connection.open_consume(Target(self._leader), request)
+                try:
+                    async with asyncio.timeout(RENEW_S):
+                        piece = await stream.read()
+                finally:
+                    stream.cancel()
+        return piece or service_pb2.StatePiece()
+
+    async def _find_leader(self) -> str:
+        """Return the cluster's name."""
+        status = await self._client.status()
+        self._leader = await self._connection.address_of(status.leader_id)
+        return status.cluster
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a state with all that was acknowledged before."""
         while True:
-            status = await self._client.status()
-            state = entry_pb2.StateSnapshot.FromString(await self._read_state(status.leader_id))
+            cluster = await self._find_leader()
+            state = entry_pb2.StateSnapshot.FromString(await self._read_state())
             if state.membership:
                 break
             await asyncio.sleep(NEW_S)  # a cluster that has only begun has no id yet
         self._token = Token.of(state.birth_id, {0: state.raft_index})
         self.overtaken = set()
-        return status.cluster, state
+        return cluster, state
 
-    async def _read_state(self, leader_id: str) -> bytes:
-        address = await self._connection.address_of(leader_id)
-        stream = self._connection.open_consume(Target(address), service_pb2.ReadStateRequest())
+    async def _read_state(self) -> bytes:
+        request = service_pb2.ReadStateRequest(lease_id=self._lease_id)
+        stream = self._connection.open_consume(Target(self._leader), request)
         pieces = []
         try:
             while (piece := await stream.read()) is not None:
                 pieces.append(piece.data)
+                self.is_leased = piece.is_leased
         finally:
             stream.cancel()
         return b"".join(pieces)

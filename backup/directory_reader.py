@@ -11,7 +11,7 @@ import shutil
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, nullcontext, suppress
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final
@@ -38,6 +38,7 @@ class DirectoryReader:
     """See the module. Made by read_directory()."""
 
     is_agreed: Final = False
+    is_leased: Final = True
     overtaken: Final = frozenset[int]()
 
     def __init__(self, cluster: str, log: Log, executor: ThreadPoolExecutor, keyring: Keyring) -> None:
@@ -52,6 +53,10 @@ class DirectoryReader:
             if frame.starts_segment:
                 self._machine.begin_segment(index)
             self._machine.apply(frame)
+
+    def lease(self) -> AbstractAsyncContextManager[None]:
+        """Nothing deletes records here."""
+        return nullcontext()
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and the state as of the log's last entry."""
@@ -77,7 +82,7 @@ class DirectoryReader:
 
 @contextmanager
 def read_directory(path: Path, keyring: Keyring = NO_KEYS) -> Iterator[DirectoryReader]:
-    """Open a data directory. Keys are needed only to decrypt batches, or to take redacted records out.
+    """Open a data directory. Keys are needed only to decrypt batches, or to take records out of one.
 
     Raises BackupError if a node runs on it, DirectoryRefused, StorageError, UnknownEntry, OSError.
     """

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import json
 import re
-from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass, replace
-from itertools import zip_longest
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
 from typing import Any, Final
 
 from quorumlog.proto.checksum import crc32c
 
 FORMAT: Final = 2  # format 1 has no checksum
 ID: Final = re.compile(r"\d{8}T\d{9}Z")
+FILES: Final = "files"
 
 
 class BackupError(Exception):
@@ -31,7 +32,7 @@ class BackupFile:
     @property
     def name(self) -> str:
         """Its name in the target."""
-        return f"files/{self.sum:020}.{self.suffix}"
+        return f"{FILES}/{self.sum:020}.{self.suffix}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,17 +44,11 @@ class BackupTopic:
     ends: tuple[int, ...]  # offset behind the last record of each partition
     files: tuple[BackupFile, ...] = ()
     thinned_at: int = 0  # raft index of the last entry that took out single records, or brought some back
+    starts: tuple[int, ...] = ()  # by partition: the files have no record before these offsets
 
-    def files_from(self, starts: Sequence[int]) -> Iterator[BackupFile]:
-        """Yield the files that have offsets at or after the start of their partition."""
-        for file, ends in zip(
-            self.files, [*(each.starts for each in self.files[1:]), self.ends], strict=False
-        ):
-            if any(
-                end > max(first, start)
-                for first, start, end in zip_longest(file.starts, starts, ends, fillvalue=0)
-            ):
-                yield file
+    def files_with_ends(self) -> Iterator[tuple[BackupFile, tuple[int, ...]]]:
+        """Yield each file with the offset at which each partition ends in it."""
+        return zip(self.files, [*(each.starts for each in self.files[1:]), self.ends], strict=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,10 +77,6 @@ class Backup:
         """Bytes of all files."""
         return sum(file.size for file in self.files)
 
-    def with_topic(self, topic: BackupTopic) -> Backup:
-        """Return it with one topic more."""
-        return replace(self, topics=(*self.topics, topic))
-
     def to_json(self) -> bytes:
         """Return the bytes of its file."""
         fields = asdict(self)
@@ -106,6 +97,16 @@ class Backup:
             raise BackupError(f"this is no backup: {error!r}") from error
 
 
+def id_at(time_s: float) -> str:
+    """Return the id of a backup that begins at this time since the epoch. Ids sort by time."""
+    return f"{dt.datetime.fromtimestamp(time_s, dt.UTC):%Y%m%dT%H%M%S%f}"[:-3] + "Z"
+
+
+def time_of(backup_id: str) -> dt.datetime:
+    """Return when a backup began."""
+    return dt.datetime.strptime(backup_id, "%Y%m%dT%H%M%S%f%z")
+
+
 def _checksum(fields: dict[str, Any]) -> int:
     return crc32c(json.dumps(fields, sort_keys=True).encode())
 
@@ -116,4 +117,5 @@ def _file(fields: dict[str, Any]) -> BackupFile:
 
 def _topic(fields: dict[str, Any]) -> BackupTopic:
     files = tuple(map(_file, fields["files"]))
-    return BackupTopic(**{**fields, "ends": tuple(fields["ends"]), "files": files})
+    ends, starts = tuple(fields["ends"]), tuple(fields.get("starts", ()))
+    return BackupTopic(**{**fields, "ends": ends, "starts": starts, "files": files})

@@ -3,29 +3,32 @@
 from __future__ import annotations
 
 import asyncio
-import datetime as dt
-import tempfile
-from collections.abc import AsyncIterator, Callable, Sequence, Set
-from contextlib import suppress
+import random
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence, Set
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
+from itertools import zip_longest
 from pathlib import Path
 from typing import Final, Protocol
 
-from quorumlog.backup.catalogue import backup_ids, index_name, read_index
+from quorumlog.backup.catalogue import UNFINISHED, backup_ids, index_name, read_index
 from quorumlog.backup.checker import is_intact
 from quorumlog.backup.index import FORMAT, Backup, BackupError, BackupFile, BackupTopic
+from quorumlog.backup.lock import Lock
+from quorumlog.backup.memory_files import MemoryFiles
 from quorumlog.backup.target import Target
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.archive.order import CondenseOrder
-from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.archive.writer import ArchiveWriter
 from quorumlog.storage.format import ROW_WITH_OFFSETS, new_archive_sum
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.view import BatchRow
 
-UNFINISHED: Final = "unfinished"
+FILE_BYTES: Final = 32 << 20  # a file is made in memory
 SMALL_BYTES: Final = 16 << 20  # a smaller file is made again, with what came after it
 ATTEMPTS: Final = 10  # if topics are compacted or trimmed while they are read
+NOTE_S: Final = 30.0  # between notes of the progress, each of which lists all topics so far
+WAIT_S: Final = 1.0  # at most, between looks at the lock of a prune
 
 
 class Source(Protocol):
@@ -38,6 +41,13 @@ class Source(Protocol):
     @property
     def overtaken(self) -> Set[int]:
         """The topics of which retention has deleted records before they could be read."""
+
+    @property
+    def is_leased(self) -> bool:
+        """Whether the cleaner was asked to wait all the time since the state."""
+
+    def lease(self) -> AbstractAsyncContextManager[None]:
+        """Postpone retention and compaction, as far as the cluster allows."""
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a state with all that was acknowledged before."""
@@ -59,16 +69,18 @@ class BackupMaker:
         report: Callable[[int, str], None],
         *,
         is_full: bool = False,
+        warn: Callable[[str], None] = lambda problem: None,
     ) -> None:
         """`bytes_per_s`: of reading; 0: no limit. `report` gets the bytes read so far, and the topic.
 
-        `is_full`: reuse nothing of earlier backups.
+        `is_full`: reuse nothing of earlier backups. `warn` is told why it waits, or moves to a later state.
         """
         self._source = source
         self._target = target
         self._bytes_per_s = bytes_per_s
         self._report = report
         self._is_full = is_full
+        self._warn = warn
         self._done = 0
         self._began_s = asyncio.get_running_loop().time()
         self._intact: set[str] = set()  # files in the target that this backup has checked or written
@@ -82,62 +94,101 @@ class BackupMaker:
 
         Raises QuorumlogError, BackupError, OSError.
         """
-        for _ in range(ATTEMPTS):
+        has_warned = False
+        while True:
+            with Lock(self._target, "backup") as lock:
+                # The start is the id, so two backups must not share it.
+                rival = lock.rival(lambda kind, began: kind == "prune" or began == lock.began)
+                if not rival:
+                    async with self._source.lease():
+                        backup = await self._consistent(lock.began)
+                    self._publish(backup, lock)
+                    return backup
+            if not has_warned:
+                self._warn(f"waiting for {rival}")
+                has_warned = True
+            await asyncio.sleep(random.uniform(0, WAIT_S))
+
+    def _publish(self, backup: Backup, lock: Lock) -> None:
+        """Write the index. If the lock is still there afterwards, every prune will see the index."""
+        lock.check()
+        self._target.write(index_name(backup.id), backup.to_json())
+        try:
+            lock.check()
+        except BackupError:
+            self._target.delete(index_name(backup.id))
+            raise
+        self._target.delete(_unfinished(backup))
+
+    async def _consistent(self, backup_id: str) -> Backup:
+        """Copy the newest state and its records, until none of them was deleted meanwhile."""
+        self._began_s = asyncio.get_running_loop().time()
+        for attempt in range(1, ATTEMPTS + 1):
             cluster, state = await self._source.state()
-            backup, unfinished = await self._attempt(cluster, state)
+            backup = await self._attempt(backup_id, cluster, state)
             overtaken = [topic.name for topic in state.topics if topic.topic_id in self._source.overtaken]
             self._urgent |= self._source.overtaken
+            why = "" if self._source.is_leased else ", since the leader did not hold them for this backup"
             _, later = await self._source.state()
-            changed = _thinned(state, later)
-            if not changed and not overtaken:
-                self._target.write(index_name(backup.id), backup.to_json())
-                self._target.delete(unfinished)
+            changed = overtaken or list(_compacted_or_deleted(state, later))
+            if not changed:
                 return backup
+            names = ", ".join(changed[:3])
+            if attempt < ATTEMPTS:
+                self._warn(f"{names}: records were deleted during the backup{why}: moving to a later state")
         if overtaken:
             problem = "retention deletes records faster than they are copied: raise --rate, or the limits"
-            raise BackupError(f"{', '.join(overtaken[:3])}: {problem}")
-        raise BackupError(
-            f"{', '.join(changed[:3])}: compacted, redacted or deleted whenever it was read: try again later"
+            raise BackupError(f"{names}: {problem}")
+        raise BackupError(f"{names}: compacted or deleted whenever it was read: try again later")
+
+    async def _attempt(self, backup_id: str, cluster: str, state: entry_pb2.StateSnapshot) -> Backup:
+        """Copy all that is new as of a state."""
+        backup = Backup(
+            id=backup_id,
+            cluster=cluster,
+            birth_id=state.birth_id.hex(),
+            raft_index=state.raft_index,
+            time_ms=state.time_ms,
+            state=await self._put_state(state),
+            is_agreed=self._source.is_agreed,
         )
-
-    async def _attempt(self, cluster: str, state: entry_pb2.StateSnapshot) -> tuple[Backup, str]:
-        """Copy all that is new as of a state; return the backup, and the name of what notes its progress."""
-        with tempfile.TemporaryDirectory(prefix="quorumlog-backup-") as name:
-            now = dt.datetime.now(dt.UTC)
-            backup = Backup(
-                id=f"{now:%Y%m%dT%H%M%S}{now.microsecond // 1000:03}Z",
-                cluster=cluster,
-                birth_id=state.birth_id.hex(),
-                raft_index=state.raft_index,
-                time_ms=state.time_ms,
-                state=await self._put_state(state, Path(name) / "state"),
-                is_agreed=self._source.is_agreed,
-            )
-            unfinished = f"{UNFINISHED}/{backup.birth_id}.json"
-            known = self._copied or self._known_topics(backup, unfinished)
-            directory = SegmentDirectory(OsFiles(), Path(name))
+        known = self._copied or self._known_topics(backup)
+        copied: dict[int, BackupTopic] = {}
+        now_s = asyncio.get_running_loop().time
+        noted_s = now_s()
+        try:
             for topic in sorted(state.topics, key=lambda each: each.topic_id not in self._urgent):
-                done = await self._topic(topic, state, known.get(topic.topic_id), directory)
-                backup = backup.with_topic(done)
-                self._target.write(unfinished, backup.to_json())
-        self._copied = {topic.topic_id: topic for topic in backup.topics}
-        return replace(backup, topics=tuple(self._copied[each.topic_id] for each in state.topics)), unfinished
+                copied[topic.topic_id] = await self._topic(topic, state, known.get(topic.topic_id))
+                if now_s() - noted_s >= NOTE_S:
+                    self._note(backup, copied)
+                    noted_s = now_s()
+        except BaseException:
+            with suppress(BackupError, OSError):
+                self._note(backup, copied)
+            raise
+        self._copied = copied
+        return replace(backup, topics=tuple(copied[each.topic_id] for each in state.topics))
 
-    async def _put_state(self, state: entry_pb2.StateSnapshot, path: Path) -> BackupFile:
+    def _note(self, backup: Backup, copied: dict[int, BackupTopic]) -> None:
+        """Tell the next backup which topics are finished, and have no hole."""
+        topics = tuple(each for each in copied.values() if each.topic_id not in self._source.overtaken)
+        if topics:
+            self._target.write(_unfinished(backup), replace(backup, topics=topics).to_json())
+
+    async def _put_state(self, state: entry_pb2.StateSnapshot) -> BackupFile:
         content = state.SerializeToString(deterministic=True)
         sum_ = new_archive_sum()
         sum_.update(content)
         file = BackupFile(int.from_bytes(sum_.digest(), "little"), "state", len(content))
-        await asyncio.to_thread(path.write_bytes, content)
-        await self._put(file, path)
+        await self._put(file, content)
         return file
 
-    def _known_topics(self, backup: Backup, unfinished: str) -> dict[int, BackupTopic]:
+    def _known_topics(self, backup: Backup) -> dict[int, BackupTopic]:
         """Return the topics that the newest backup of this cluster has, or an interrupted one."""
         if self._is_full or not (backup.is_agreed and backup.birth_id):  # a log without an id could be any
             return {}
         known: dict[int, BackupTopic] = {}
-        for name in (*map(index_name, backup_ids(self._target)[-1:]), unfinished):
+        for name in (*map(index_name, backup_ids(self._target)[-1:]), _unfinished(backup)):
             with suppress(BackupError):  # missing or corrupt: its records are copied again
                 earlier = read_index(self._target, name)
                 is_trusted = earlier.is_agreed and earlier.format == FORMAT
@@ -151,42 +202,40 @@ class BackupMaker:
         return known
 
     async def _topic(
-        self,
-        topic: entry_pb2.TopicState,
-        state: entry_pb2.StateSnapshot,
-        known: BackupTopic | None,
-        directory: SegmentDirectory,
+        self, topic: entry_pb2.TopicState, state: entry_pb2.StateSnapshot, known: BackupTopic | None
     ) -> BackupTopic:
         """Back up a topic; a compaction or redaction since the last time makes all of it new."""
         ends = tuple(partition.next_offset for partition in topic.partitions)
-        starts = [partition.start_offset for partition in topic.partitions]
+        starts = clean = tuple(partition.start_offset for partition in topic.partitions)
         files: list[BackupFile] = []
+        reached: Sequence[int] = ()
         if known is not None and known.thinned_at == topic.thinned_at:
-            reached = known.ends
-            for file in known.files_from(starts):
-                if not await self._is_there(file):
-                    reached = file.starts
-                    break
-                files.append(file)
-            if files and files[-1].size < SMALL_BYTES and reached != ends:
-                reached = files.pop().starts
-            new_ones = [0] * (len(starts) - len(reached))
-            starts = [max(pair) for pair in zip(starts, (*reached, *new_ones), strict=True)]
-        if any(start < end for start, end in zip(starts, ends, strict=True)):
-            extents = tuple((min(pair), pair[1]) for pair in zip(starts, ends, strict=True))
-            files += await self._read(topic, extents, state.raft_index, directory)
-        return BackupTopic(topic.topic_id, topic.name, ends, tuple(files), topic.thinned_at)
+            if self._copied:  # reading the oldest records again would only renew the race with retention
+                clean = known.starts
+            for file, file_ends in known.files_with_ends():
+                is_needed = _overlap((file.starts, file_ends), (starts, ends))
+                has_trimmed = _overlap((file.starts, file_ends), (known.starts, clean))
+                grows = file is known.files[-1] and file.size < SMALL_BYTES and file_ends != ends
+                if is_needed and not has_trimmed and not grows and await self._is_there(file):
+                    files += [*await self._read(topic, reached, file.starts, state.raft_index), file]
+                    reached = file_ends
+        files += await self._read(topic, reached, ends, state.raft_index)
+        return BackupTopic(topic.topic_id, topic.name, ends, tuple(files), topic.thinned_at, clean)
 
     async def _read(
-        self,
-        topic: entry_pb2.TopicState,
-        extents: Sequence[tuple[int, int]],
-        raft_index: int,
-        directory: SegmentDirectory,
+        self, topic: entry_pb2.TopicState, firsts: Sequence[int], ends: Sequence[int], raft_index: int
     ) -> list[BackupFile]:
-        """Read records into files; each goes to the target when it is full."""
-        order = CondenseOrder(topic.topic_id, 0, (), (), raft_index + 1, tuple(extents))
-        writer = ArchiveWriter(directory, order, "backup", FILE_BYTES)
+        """Read the records between these offsets into files; each goes to the target when it is full."""
+        starts = [partition.start_offset for partition in topic.partitions]
+        extents = tuple(
+            (min(max(start, first), end), end)
+            for start, first, end in zip_longest(starts, firsts, ends, fillvalue=0)
+        )
+        if all(first == end for first, end in extents):
+            return []
+        order = CondenseOrder(topic.topic_id, 0, (), (), raft_index + 1, extents)
+        memory = MemoryFiles()
+        writer = ArchiveWriter(SegmentDirectory(memory.file_system, Path()), order, "backup", FILE_BYTES)
         files: list[BackupFile] = []
         for number, (start, end) in enumerate(extents):
             async for batch in self._source.batches(topic, number, start, end):
@@ -194,21 +243,17 @@ class BackupMaker:
                 if row.count < row.span:
                     row = row._replace(flags=row.flags | ROW_WITH_OFFSETS)
                 writer.add(number, row, batch.body)
-                await self._upload(writer, directory, files)
+                await self._upload(writer, memory, files)
                 await self._pace(len(batch.body), topic.name)
         writer.finish()
-        await self._upload(writer, directory, files)
+        await self._upload(writer, memory, files)
         return files
 
-    async def _upload(
-        self, writer: ArchiveWriter, directory: SegmentDirectory, files: list[BackupFile]
-    ) -> None:
+    async def _upload(self, writer: ArchiveWriter, memory: MemoryFiles, files: list[BackupFile]) -> None:
         """Move finished files to the target, and note them in `files`."""
         for number in range(len(files), len(writer.sums)):
             file = BackupFile(writer.sums[number], "data", writer.sizes[number], writer.begins[number])
-            path = directory.path / writer.names[number]
-            await self._put(file, path)
-            path.unlink()
+            await self._put(file, memory.pop(writer.names[number]))
             files.append(file)
 
     async def _pace(self, size: int, topic: str) -> None:
@@ -219,10 +264,10 @@ class BackupMaker:
             if ahead_s > 0.01:
                 await asyncio.sleep(ahead_s)
 
-    async def _put(self, file: BackupFile, path: Path) -> None:
+    async def _put(self, file: BackupFile, content: bytes | bytearray) -> None:
         """Copy a file to the target, unless it is there."""
         if not await self._is_there(file):
-            await asyncio.to_thread(self._target.put, file.name, path)
+            await asyncio.to_thread(self._target.write, file.name, content)
             self._intact.add(file.name)
 
     async def _is_there(self, file: BackupFile) -> bool:
@@ -234,10 +279,28 @@ class BackupMaker:
         return file.name in self._intact
 
 
-def _thinned(state: entry_pb2.StateSnapshot, later: entry_pb2.StateSnapshot) -> list[str]:
-    """Return the topics whose records were perhaps not all there any more when they were read.
+def _unfinished(backup: Backup) -> str:
+    return f"{UNFINISHED}/{backup.birth_id}.json"
 
-    A compaction takes out a record because of a later one, which the backup does not have.
+
+def _overlap(one: tuple[Sequence[int], Sequence[int]], other: tuple[Sequence[int], Sequence[int]]) -> bool:
+    """Say whether two ranges share an offset. Each is where the partitions begin, and where they end."""
+    return any(max(a, c) < min(b, d) for a, b, c, d in zip_longest(*one, *other, fillvalue=0))
+
+
+def _compacted_or_deleted(state: entry_pb2.StateSnapshot, later: entry_pb2.StateSnapshot) -> Iterator[str]:
+    """Yield the topics that perhaps lacked records when they were read, other than redacted ones.
+
+    A compaction takes out a record because of a later one, which the backup does not have. It moves
+    `thinned_at` as a redaction does, but only in a compacted topic, and it replaces the topic's files.
     """
-    now = {topic.topic_id: topic.thinned_at for topic in later.topics}
-    return [topic.name for topic in state.topics if now.get(topic.topic_id) != topic.thinned_at]
+    topics = {topic.topic_id: topic for topic in later.topics}
+    replaced = {each.topic_id: each for each in later.archived if each.raft_index > state.raft_index}
+    for topic in state.topics:
+        now, archived = topics.get(topic.topic_id), replaced.get(topic.topic_id)
+        if now is None:
+            yield topic.name
+        elif now.thinned_at != topic.thinned_at and archived is not None:
+            is_compacted = entry_pb2.CLEANUP_COMPACT in (topic.settings.cleanup, now.settings.cleanup)
+            if is_compacted or archived.HasField("before"):
+                yield topic.name

@@ -23,7 +23,7 @@ class Target(Protocol):
     """See the module. Names have slashes. Raises OSError, BackupError."""
 
     def names(self, folder: str) -> Sequence[str]:
-        """Return the names in a folder, ascending."""
+        """Return the names in a folder, ascending; also those of temporary files."""
 
     def pieces(self, name: str) -> Iterator[bytes]:
         """Yield a file's bytes."""
@@ -31,14 +31,11 @@ class Target(Protocol):
     def read(self, name: str) -> bytes:
         """Return a small file's bytes."""
 
-    def write(self, name: str, content: bytes) -> None:
-        """Put a small file there."""
-
-    def put(self, name: str, source: Path) -> None:
-        """Copy a file there."""
+    def write(self, name: str, content: bytes | bytearray) -> None:
+        """Put a file there, durably."""
 
     def delete(self, name: str) -> None:
-        """Remove a file."""
+        """Remove a file if it is there, durably."""
 
 
 def open_target(where: str) -> Target:
@@ -60,7 +57,7 @@ def pieces_of(path: Path, files: FileSystem = _OS_FILES) -> Iterator[bytes]:
         yield file.pread(_PIECE_BYTES, position)
 
 
-def write_durably(path: Path, pieces: Iterable[bytes], files: FileSystem = _OS_FILES) -> None:
+def write_durably(path: Path, pieces: Iterable[bytes | bytearray], files: FileSystem = _OS_FILES) -> None:
     """Write a local file whole or not at all, even if another process writes it too. Raises OSError."""
     files.make_directory(path.parent)
     temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")
@@ -90,7 +87,7 @@ class DirectoryTarget:
             there = self._files.list(self._path / folder)
         except (FileNotFoundError, NotADirectoryError):
             return ()
-        return sorted(f"{folder}/{each.name}" for each in there if not each.name.endswith(".tmp"))
+        return sorted(f"{folder}/{each.name}" for each in there)
 
     def pieces(self, name: str) -> Iterator[bytes]:
         return pieces_of(self._path / name, self._files)
@@ -98,15 +95,13 @@ class DirectoryTarget:
     def read(self, name: str) -> bytes:
         return b"".join(self.pieces(name))
 
-    def write(self, name: str, content: bytes) -> None:
+    def write(self, name: str, content: bytes | bytearray) -> None:
         write_durably(self._path / name, [content], self._files)
-
-    def put(self, name: str, source: Path) -> None:
-        write_durably(self._path / name, pieces_of(source), self._files)
 
     def delete(self, name: str) -> None:
         with suppress(FileNotFoundError):
             self._files.unlink(self._path / name)
+            self._files.sync_directory((self._path / name).parent)
 
 
 class S3Target:
@@ -141,13 +136,9 @@ class S3Target:
     def read(self, name: str) -> bytes:
         return b"".join(self.pieces(name))
 
-    def write(self, name: str, content: bytes) -> None:
+    def write(self, name: str, content: bytes | bytearray) -> None:
         with _told(self._where(name)):
             self._client.put_object(Bucket=self._bucket, Key=self._prefix + name, Body=content)
-
-    def put(self, name: str, source: Path) -> None:
-        with _told(self._where(name)):
-            self._client.upload_file(str(source), self._bucket, self._prefix + name)
 
     def delete(self, name: str) -> None:
         with _told(self._where(name)):

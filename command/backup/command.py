@@ -1,4 +1,4 @@
-"""`quorumlog backup create | ls | verify` and `quorumlog restore`."""
+"""`quorumlog backup create | ls | verify | prune` and `quorumlog restore`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import click
 from quorumlog.command.backup.process import BackupFailed, run_job
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import servers_of, tls_of
-from quorumlog.command.shell.numbers import real
+from quorumlog.command.shell.numbers import MAX_INT32, real, seconds, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
 from quorumlog.command.terminal.output import (
@@ -119,13 +119,51 @@ def verify(options: Options) -> int:
     return 0
 
 
+@command(
+    "prune",
+    "delete old backups",
+    OUTPUT,
+    example=(
+        "quorumlog backup prune /mnt/backups --keep-last 7 --dry-run",
+        "quorumlog backup prune s3://bucket/orders --keep-last 3 --keep-within 30d",
+    ),
+)
+@_TARGET
+@click.option("--keep-last", type=whole(1, MAX_INT32), metavar="N", help="keep the newest N backups")
+@click.option(
+    "--keep-within", type=seconds, metavar="DURATION", help="keep those made within this time of the newest"
+)
+@click.option("--dry-run", is_flag=True, help="show what would be deleted, and delete nothing")
+def prune(options: Options) -> int:
+    """Delete the backups that neither option keeps, and the files that no remaining backup uses.
+
+    The options apply to each cluster name separately, and always keep its newest backup. The files of
+    interrupted backups are deleted too. While a backup to the same place runs, it fails and deletes nothing.
+    """
+    if options.keep_last is None and options.keep_within is None:
+        raise click.UsageError("give --keep-last N, --keep-within DURATION, or both")
+    job = {"keep_last": options.keep_last or 0, "keep_within_s": options.keep_within}
+    found = _done(options, do="prune", dry_run=options.dry_run, **job)
+    if found is None:
+        return 1
+    if not print_structured(found, options.output):
+        verb = "would delete" if options.dry_run else "deleted"
+        for backup_id in found["removed"]:
+            say(f"{verb} backup {backup_id}")
+        files, kept = counted(len(found["files"]), "unused file"), counted(len(found["kept"]), "backup")
+        say(f"{verb} {files}; {kept} kept")
+    return 0
+
+
 class _BackupGroup(Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Read `backup TARGET` as `backup create TARGET`. Without a slash it may be a mistyped command."""
         return super().parse_args(ctx, ["create", *args] if args and "/" in args[0] else args)
 
 
-backup = _BackupGroup("backup", "Back up a cluster; list and check backups.", create, list_backups, verify)
+backup = _BackupGroup(
+    "backup", "Back up a cluster; list, check and prune backups.", create, list_backups, verify, prune
+)
 
 
 @command(

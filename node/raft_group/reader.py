@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from concurrent.futures import Executor
+from contextlib import suppress
 from dataclasses import dataclass
 
 from quorumlog.machine.machine import LogMachine
@@ -22,6 +23,7 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.raft_group.traffic import TopicTraffic, Traffic
 from quorumlog.proto import service_pb2
+from quorumlog.proto.batch import BatchError, decode_checked_batch
 from quorumlog.proto.encode import varint
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.token import NO_TOKEN
@@ -234,7 +236,9 @@ class Reader:
         return Refusal(Reason.OFFSET_OUT_OF_RANGE, problem, earliest=earliest, latest=latest, token=token)
 
     async def message(self, selected: Selection, *, as_stored: bool = False) -> bytes:
-        """Return a serialized FetchResponse with these batches; `as_stored`: without decrypting them.
+        """Return a serialized FetchResponse with these batches; `as_stored`: for a backup.
+
+        A backup gets them without decryption, and without the trimmed records at the start of the first.
 
         If their segment has gone since, they are selected again: afterwards `selected` is what was sent.
         Raises Refusal, if they cannot be read any more; Damaged, KeyMissing, NotAuthentic.
@@ -247,19 +251,20 @@ class Reader:
             start_offset=place.partition.start_offset,
             token=token_at(self._machine, self._machine.applied_index),
             applied_index=self._machine.applied_index,
-            next_offset=selected.next_offset if selected.hidden else selected.gap_end,
+            next_offset=selected.next_offset if selected.hidden or as_stored else selected.gap_end,
             deletes_since=self._deletes_since(selected),
         ).SerializeToString()
+        first = place.partition.start_offset if as_stored else 0
         is_recent = not located or located[0][0] == self._machine.active_base
         if is_recent and selected.body_bytes <= _INLINE_BYTES and len(located) <= _INLINE_BATCHES:
-            message = self._assemble(located, selected.hidden, tail, as_stored)
+            message = self._assemble(located, selected.hidden, first, tail, as_stored)
             if not as_stored:
                 self._keep(selected, message)
             return message
         loop = asyncio.get_running_loop()
         try:
             return await loop.run_in_executor(
-                self._executor, self._assemble, located, selected.hidden, tail, as_stored
+                self._executor, self._assemble, located, selected.hidden, first, tail, as_stored
             )
         except OutOfLog:  # retention was faster, or they are in the archive now
             again = self.select(place, selected.offset, selected.body_bytes)
@@ -283,7 +288,7 @@ class Reader:
             self._newest = selected
 
     def _assemble(
-        self, selected: Sequence[Located], hidden: Sequence[int], tail: bytes, as_stored: bool
+        self, selected: Sequence[Located], hidden: Sequence[int], first: int, tail: bytes, as_stored: bool
     ) -> bytes:
         pieces: list[bytes] = []
         for holder, run in runs(selected):
@@ -296,6 +301,9 @@ class Reader:
                     row, body = self._encryption.keyring.decrypt(row, body)
                 if hidden and within(row, hidden):
                     row, body = self._redact(row, body, hidden)
+                if row.count and row.base_offset < first:
+                    with suppress(BatchError):  # one that no reader can decode must not fail the backup
+                        row, body = self._trim(row, body, first)
                 if row.count:
                     pieces += _fetched(row, body)
         pieces.append(tail)
@@ -307,6 +315,14 @@ class Reader:
         row, body = keyring.decrypt(row, body)
         row, body = thinned(row, body, without(row, body, hidden))
         return keyring.encrypt(key_id, row, body)
+
+    def _trim(self, row: BatchRow, body: bytes, first: int) -> tuple[BatchRow, bytes]:
+        """Return a batch without its records before an offset; an encrypted one stays encrypted."""
+        keyring, key_id = self._encryption.keyring, stored_key_id(row, body)
+        row, body = keyring.decrypt(row, body)
+        deltas = decode_checked_batch(row.header(), body).offset_deltas
+        kept = [position for position, delta in enumerate(deltas) if row.base_offset + delta >= first]
+        return keyring.encrypt(key_id, *thinned(row, body, kept))
 
     def _read(self, place: int | BatchFile, position: int, size: int) -> bytes:
         """Read from a segment or an archive file. Raises Damaged or OutOfLog."""

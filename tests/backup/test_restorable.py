@@ -1,23 +1,29 @@
 """A backup that succeeds can be restored, whatever happens to the cluster or the target around it."""
 
+import asyncio
 import json
+import os
 import random
 import stat
+import time
 from contextlib import suppress
 from dataclasses import asdict
 
 import pytest
 
 import quorumlog
-from quorumlog.backup import maker
+from quorumlog.backup import cluster_reader, lock, maker
 from quorumlog.backup.catalogue import all_backups, backup_ids, find_backup, index_name
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.index import Backup, BackupError
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.target import DirectoryTarget, open_target
+from quorumlog.client import ProducerRecord
+from quorumlog.node.raft_group import backup_leases
 from tests.backup.test_backup import back_up, content, fill, log, silent, target
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
+from tests.support.waiting import eventually
 
 __all__ = ["log", "target"]
 
@@ -50,11 +56,142 @@ class Overtaken(ClusterReader):
 
 async def test_records_that_expire_during_a_backup_leave_no_hole(log, target):
     await fill(log, "orders", 10)
-    backup = await BackupMaker(Overtaken(log, 1), target, 0, silent).make()
+    warnings = []
+    backup = await BackupMaker(Overtaken(log, 1), target, 0, silent, warn=warnings.append).make()
+    assert warnings == ["orders: records were deleted during the backup: moving to a later state"]
     async with quorumlog.open_async(f"backup:{target._path}") as copy:
         assert (await copy.describe_topic("orders")).records == 15
         assert await content(copy) == await content(log)
     check(backup, target, silent)
+
+
+class During(ClusterReader):
+    """Something happens each time before partition 1 is read."""
+
+    def __init__(self, log, happen):
+        super().__init__(log)
+        self._happen = happen
+
+    async def batches(self, topic, partition, offset, end):
+        if partition == 1:
+            await self._happen()
+        async for batch in super().batches(topic, partition, offset, end):
+            yield batch
+
+
+async def test_a_backup_holds_and_renews_a_lease_until_it_ends(log, target, monkeypatch):
+    monkeypatch.setattr(cluster_reader, "RENEW_S", 0.05)
+    leases = log._node._parts.raft_group.backup_leases
+
+    async def lose_it():
+        assert leases.is_held
+        leases.release(reader._lease_id)
+        await asyncio.to_thread(eventually, lambda: leases._expiry_s, "the lease is renewed")
+
+    await fill(log, "orders", 4)
+    reader = During(log, lose_it)
+    await BackupMaker(reader, target, 0, silent).make()
+    assert not leases.is_held
+
+
+async def test_a_backup_without_a_lease_says_why_it_moves_on(log, target, monkeypatch):
+    monkeypatch.setattr(backup_leases, "HOLD_S_MAX", 0)
+    await fill(log, "orders", 10)
+    warnings = []
+    await BackupMaker(Overtaken(log, 1), target, 0, silent, warn=warnings.append).make()
+    assert ["the leader did not hold them" in each for each in warnings] == [True]
+
+
+@pytest.mark.parametrize("cleanup", ["delete", "compact"])
+async def test_redactions_do_not_keep_a_backup_from_ending(log, target, cleanup):
+    await log.create_topic("orders", 2, cleanup=cleanup)
+    await fill(log, "orders", 10)
+    expected, offsets = await content(log), iter(range(2, 5))
+    del expected["orders", 1, 2]
+    backup = await BackupMaker(
+        During(log, lambda: log.redact("orders", 1, next(offsets))), target, 0, silent
+    ).make()
+    assert await restored(target, backup) == expected
+
+
+@pytest.mark.parametrize("is_incremental", [False, True])
+async def test_a_trimmed_record_is_in_no_new_backup(log, target, is_incremental):
+    await log.create_topic("orders")
+    async with log.producer() as producer:
+        await producer.send_many("orders", [b"SECRET", b"kept"])
+    if is_incremental:
+        await back_up(log, target)
+    await log.trim_topic("orders", 1)
+    backup = await back_up(log, target)
+    assert not [file for file in backup.files if b"SECRET" in target.read(file.name)]
+    assert await restored(target, backup) == await content(log)
+
+
+async def test_only_files_with_newly_trimmed_records_are_copied_again(log, target, monkeypatch):
+    monkeypatch.setattr(maker, "FILE_BYTES", 1)
+    await fill(log, "orders", 12)
+    first = await back_up(log, target)
+    await log.trim_topic("orders", 2, partition=1)
+    second = await back_up(log, target)
+    await fill(log, "other", 0)
+    assert (await back_up(log, target)).topics[0] == second.topics[0]
+    assert set(second.topics[0].files) < set(first.topics[0].files)
+    assert await restored(target, second) == await content(log)
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_backups_that_build_on_each_other_restore(log, target, monkeypatch, seed):
+    dice = random.Random(seed)
+    monkeypatch.setattr(maker, "FILE_BYTES", 200)
+    await log.create_topic("orders", 2)
+    for step in range(6):
+        if step == 3:
+            await log.add_partitions("orders", 3)
+        ends = await log.end_offsets("orders")
+        async with log.producer() as producer:
+            for partition in dice.choices(list(ends), k=dice.randrange(6)):
+                await producer.send_records(
+                    "orders", [ProducerRecord(os.urandom(30), partition=partition)] * 3
+                )
+        partition = dice.choice(list(ends))
+        await log.trim_topic("orders", dice.randint(0, ends[partition]), partition=partition)
+        backup = await back_up(log, target)
+        expected = await content(log)
+        for file in dice.sample(backup.files, 1) * (step < 5):
+            target.delete(file.name)
+    assert await restored(target, backup) == expected
+
+
+async def test_the_index_is_written_once_however_many_topics_there_are(log, tmp_path):
+    class Counting(DirectoryTarget):
+        def write(self, name, content):
+            written.append(name)
+            super().write(name, content)
+
+    written = []
+    for number in range(5):
+        await fill(log, f"t{number}", 1)
+    backup = await back_up(log, Counting(tmp_path / "backups"))
+    assert [name for name in written if name.endswith(".json")] == [index_name(backup.id)]
+
+
+async def test_a_backup_needs_no_temporary_directory(log, target, tmp_path, monkeypatch):
+    await fill(log, "orders", 4)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    await back_up(log, target)
+
+
+async def test_backups_that_begin_in_the_same_millisecond_do_not_collide(log, target, monkeypatch):
+    id_at, clashes = lock.id_at, [lock.id_at(time.time())] * 3
+    monkeypatch.setattr(
+        lock, "id_at", lambda at_s: clashes.pop() if clashes and at_s > time.time() - 9 else id_at(at_s)
+    )
+    monkeypatch.setattr(maker, "WAIT_S", 0.05)
+    await fill(log, "orders", 10)
+    made = await asyncio.gather(*(back_up(log, target) for _ in range(3)))
+    assert backup_ids(target) == sorted(each.id for each in made)
+    for each in made:
+        check(each, target, silent)
 
 
 async def test_a_backup_that_never_catches_up_with_retention_fails(log, target, monkeypatch):
@@ -87,7 +224,7 @@ async def test_a_full_backup_reuses_nothing(log, target):
     assert await restored(target, full) == await content(log)
 
 
-@pytest.mark.parametrize(("starts", "kept"), [((2, 2), 2), ((4, 1), 3), ((6, 4), 1), ((6, 6), 0)])
+@pytest.mark.parametrize(("starts", "kept"), [((2, 2), 2), ((4, 1), 2), ((6, 4), 1), ((6, 6), 0)])
 async def test_files_of_trimmed_records_are_left_out(log, target, starts, kept):
     for _ in range(3):
         await fill(log, "orders", 4)
@@ -111,7 +248,7 @@ async def test_a_backup_does_not_build_on_one_with_a_later_state(log, target):
     await fill(log, "orders", 4)
     expected = await content(log)
     backup = await BackupMaker(Slow(log), target, 0, silent).make()
-    assert not set(backup.files) & set(all_backups(target)[0].files)
+    assert not set(backup.files) & set(all_backups(target)[1].files)
     assert await restored(target, backup) == expected
 
 

@@ -1,0 +1,77 @@
+"""Lock: keeps a prune from deleting the files that a running backup has written or reuses.
+
+    locks/<kind>-<began>-<random>.lock    written once
+    locks/<kind>-<began>-<random>.time    when its holder was last alive
+
+As in restic, a process writes its lock and then looks for others, so at least one of two sees the other. A
+lock that is no longer renewed is stale, and whoever it blocks deletes it. A holder may only have been paused,
+or have a wrong clock, so it checks that its lock is still there: a backup after it has written its index, a
+prune before each deletion. That is why renewing never writes the lock itself.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, Literal, Self
+
+from quorumlog.backup.index import ID, BackupError, id_at
+from quorumlog.backup.target import Target
+
+LOCKS: Final = "locks"
+RENEW_S: Final = 20.0
+STALE_S: Final = 300.0  # far more than clocks differ; so long a killed process blocks others
+_NAME: Final = re.compile(rf"({LOCKS}/(backup|prune)-({ID.pattern})-[0-9a-f]+)\..*")
+
+
+class Lock:
+    """See the module. Held within `with`. Raises BackupError, OSError."""
+
+    def __init__(self, target: Target, kind: Literal["backup", "prune"]) -> None:
+        self.began = id_at(time.time())
+        self._target = target
+        self._stem = f"{LOCKS}/{kind}-{self.began}-{secrets.token_hex(8)}"
+        self._released = threading.Event()
+        self._renewer = threading.Thread(target=self._renew, name="backup-lock", daemon=True)
+
+    def __enter__(self) -> Self:
+        self._target.write(f"{self._stem}.lock", b"")
+        self._renewer.start()
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self._released.set()
+        self._renewer.join()
+        with suppress(BackupError, OSError):  # it becomes stale
+            self._target.delete(f"{self._stem}.lock")
+            self._target.delete(f"{self._stem}.time")
+
+    def rival(self, conflicts: Callable[[str, str], bool]) -> str:
+        """Describe a live holder whose kind and start conflict; empty: there is none. Deletes stale ones."""
+        for name in self._target.names(LOCKS):
+            match = _NAME.fullmatch(name)
+            if match is None or match[1] == self._stem or not conflicts(match[2], match[3]):
+                continue
+            stem, kind, began = match.groups()
+            alive = began
+            with suppress(BackupError):  # it was not renewed yet
+                alive = self._target.read(f"{stem}.time").decode(errors="replace")
+            if alive > id_at(time.time() - STALE_S):
+                return f"a {kind} that began at {began}"
+            self._target.delete(name)
+        return ""
+
+    def check(self) -> None:
+        """Raise BackupError if another process has deleted this lock."""
+        if f"{self._stem}.lock" not in self._target.names(LOCKS):
+            problem = "another process took this one for dead and deleted its lock"
+            raise BackupError(f"{problem}: check the clocks of the machines, and run it again")
+
+    def _renew(self) -> None:
+        while not self._released.wait(RENEW_S):
+            with suppress(BackupError, OSError):  # check() finds out if that was too often
+                self._target.write(f"{self._stem}.time", id_at(time.time()).encode())

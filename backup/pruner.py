@@ -1,0 +1,100 @@
+"""Pruning: deletes old backups, and then the files that no backup uses."""
+
+from __future__ import annotations
+
+import datetime as dt
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from quorumlog.backup.catalogue import BACKUPS, UNFINISHED, backup_ids, index_name, read_index
+from quorumlog.backup.index import FILES, ID, Backup, BackupError, time_of
+from quorumlog.backup.lock import STALE_S, Lock
+from quorumlog.backup.target import Target
+
+_TEMPORARY: Final = r"(\.[0-9a-f]+)?\.tmp"
+# What backups write, besides finished indexes. Files of other names are not ours.
+_OURS: Final = re.compile(
+    rf"({FILES}/\d{{20}}\.(data|state)|{UNFINISHED}/[0-9a-f]*\.json)({_TEMPORARY})?"
+    rf"|{BACKUPS}/{ID.pattern}\.json{_TEMPORARY}"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Pruned:
+    """What a prune has done, or would do."""
+
+    kept: tuple[str, ...]  # ids, oldest first
+    removed: tuple[str, ...]
+    files: tuple[str, ...]  # names of those that no kept backup uses, also of interrupted backups
+
+
+def prune(
+    target: Target, *, keep_last: int = 0, keep_within: dt.timedelta | None = None, dry_run: bool = False
+) -> Pruned:
+    """Delete the backups that neither rule keeps. The rules apply to each cluster name separately.
+
+    `keep_last`: so many of the newest. `keep_within`: those that began at most so long before the newest, so
+    that nothing expires while no backups are made. Raises BackupError, OSError.
+    """
+    if keep_last < 0 or (not keep_last if keep_within is None else keep_within < dt.timedelta()):
+        raise BackupError("expected keep_last of at least 1, or keep_within that is not negative")
+    if not target.names(FILES) and not target.names(BACKUPS):
+        raise BackupError("there is no backup")
+    if dry_run:
+        return _plan(target, keep_last, keep_within)
+    with Lock(target, "prune") as lock:
+        if rival := lock.rival(lambda kind, began: True):
+            advice = f"try again when it has ended, or {STALE_S / 60:g} minutes after it was killed"
+            raise BackupError(f"{rival} is using this place: {advice}")
+        pruned = _plan(target, keep_last, keep_within)
+        # Indexes first: an interruption leaves no backup that lacks a file.
+        for name in (*map(index_name, pruned.removed), *pruned.files):
+            lock.check()
+            target.delete(name)
+        return pruned
+
+
+def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> Pruned:
+    there = {name for folder in (BACKUPS, UNFINISHED, FILES) for name in target.names(folder)}
+    kept: list[str] = []
+    removed: list[str] = []
+    used: set[str] = set()
+    newer: dict[str, list[str]] = {}  # ids by cluster, newest first
+    for backup_id in reversed(backup_ids(target)):
+        backup = _read(target, backup_id)
+        ids = newer.setdefault(backup.cluster, [])
+        ids.append(backup_id)
+        if len(ids) == 1:
+            _check_complete(backup, there)
+        if _is_kept(ids, keep_last, keep_within):
+            kept.append(backup_id)
+            used.update(file.name for file in backup.files)
+        else:
+            removed.append(backup_id)
+    return Pruned(
+        tuple(kept[::-1]), tuple(removed[::-1]), tuple(sorted(filter(_OURS.fullmatch, there - used)))
+    )
+
+
+def _is_kept(ids: Sequence[str], keep_last: int, keep_within: dt.timedelta | None) -> bool:
+    """Say whether a rule keeps the last of these backups, which begin with the newest."""
+    is_recent = keep_within is not None and time_of(ids[0]) - time_of(ids[-1]) <= keep_within
+    return is_recent or len(ids) <= keep_last
+
+
+def _read(target: Target, backup_id: str) -> Backup:
+    try:
+        return read_index(target, index_name(backup_id))
+    except BackupError as error:
+        advice = "it may need any file, so nothing was deleted. If it is corrupt, delete that index"
+        raise BackupError(f"{error}; {advice}") from error
+
+
+def _check_complete(newest: Backup, there: set[str]) -> None:
+    """Refuse to give up older backups for one that cannot be restored."""
+    for file in newest.files:
+        if file.name not in there:
+            problem = f"the newest backup, {newest.id}, lacks {file.name}, so nothing was deleted"
+            raise BackupError(f"{problem}: make a new backup first")
