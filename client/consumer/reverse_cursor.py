@@ -113,8 +113,8 @@ class ReverseCursor:
             self.fetched = self.asked
             self._pass_bare()
             return False
-        self.bare = 0
-        self.fetched = max(self.end, min(self.asked, response.batches[0].base_offset))
+        self.bare = response.batches[0].base_offset  # above `asked` if that is in a gap
+        self.fetched = max(self.end, min(self.asked, self.bare))
         return True
 
     def _pass_bare(self) -> None:
