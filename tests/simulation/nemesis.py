@@ -105,6 +105,13 @@ MIXES: Final[Mapping[str, Weights]] = {
     "elections": {"late-candidate": 3, "depose-slow-leader": 3, "crash-at-vote": 1},
     "snapshots": {"fall-behind": 4, "disturb-snapshot": 3, "lag": 1},
     "changes": {"race-changes": 2, "wipe-at-promotion": 3, "isolate-leader": 0.5},
+    "corruption": {
+        "isolate-leader": 2,
+        "exile-node": 1,
+        "kill": 2,
+        "power": 1,
+        "transfer": 2,
+    },  # and bit_rot.py
     "retries": {"lose-responses": 4, "client-reset": 1, "kill": 1},
     "everything": {**PROCESS, **NETWORK, **POWER, **DISK, **CLIENTS, **MEMBERS, "clock-jump": 1},
 }

@@ -88,7 +88,7 @@ class Run:
         self._censors: list[Censor] = []
         self._mixed: MixedBuilds | None = None
         self._rotator = KeyRotator(self.cluster) if is_encrypted(seed) else None
-        self._bit_rot = BitRot(self.cluster) if has_bit_rot(seed, self.mix) else None
+        self._bit_rot = BitRot(self.cluster, self.mix) if has_bit_rot(seed, self.mix) else None
         self.rolls_back = False  # the nodes go through an upgrade, a rollback and another upgrade
 
     def _draw_world(self) -> None:
@@ -248,7 +248,7 @@ class Run:
             LEVEL_WITHIN_S,
         )
         if self._bit_rot is not None:
-            self._bit_rot.await_repair(int(LEVEL_WITHIN_S))
+            self._bit_rot.await_repair(LEVEL_WITHIN_S)
             self.nemesis.faults["bit-rot"] = self._bit_rot.flips
         if self._rotator is not None:
             self._rotator.retire_keys(LEVEL_WITHIN_S)

@@ -63,6 +63,13 @@ def test_bits_flip_in_archive_files_during_faults() -> None:
 
 
 @pytest.mark.integration
+def test_bits_flip_in_indexes_and_segments_during_faults() -> None:
+    outcomes = [run(seed, 3, SECONDS, "corruption") for seed in (3, 4, 5)]
+    assert [each.violation for each in outcomes] == [None] * 3
+    assert all(each.faults["bit-rot"] for each in outcomes)
+
+
+@pytest.mark.integration
 def test_the_first_command_of_a_mixed_cluster_stops_no_older_node() -> None:
     """In this run a change of the key comes before any entry has decided the log's feature level."""
     check(25_001_127, 3, "compact")
