@@ -89,8 +89,8 @@ class File(Protocol):
     def is_linked(self) -> bool:
         """Say whether the file has a name still; without one it is gone when it is closed."""
 
-    def map(self, size: int, *, writable: bool = False) -> memoryview:
-        """Map the first `size` bytes. The mapping lives as long as the view of it."""
+    def map(self, size: int) -> memoryview:
+        """Map the first `size` bytes for reading. The mapping lives as long as the view of it."""
 
     def stamp(self) -> Stamp:
         """Return which file this is; NO_STAMP if that cannot be relied on."""
@@ -203,10 +203,9 @@ class OsFile:
         """See File."""
         return os.fstat(self._descriptor).st_nlink > 0
 
-    def map(self, size: int, *, writable: bool = False) -> memoryview:
+    def map(self, size: int) -> memoryview:
         """See File."""
-        access = mmap.ACCESS_WRITE if writable else mmap.ACCESS_READ
-        return memoryview(mmap.mmap(self._descriptor, size, access=access))
+        return memoryview(mmap.mmap(self._descriptor, size, access=mmap.ACCESS_READ))
 
     def stamp(self) -> Stamp:
         """See File."""

@@ -1,9 +1,12 @@
-"""Index: the position of each entry in one segment. Fixed-width slots in a map, so a lookup is arithmetic.
+"""Index: the position of each entry in one segment. Fixed-width slots, so a lookup is arithmetic.
 
-It holds nothing that the log file does not. While its segment is active, the file on disk is not used
+It holds nothing that the log file does not. While its segment is active, the file on disk only reserves space
 (except after a clean stop); once sealed, it is believed only if its sums match and its chain is the one
 that the next segment begins with. So an old index that a power loss brought back is never taken for the
 right one; a scan of the log makes a new one.
+
+The slots are a copy in memory, not a map of the file. A slot has no checksum of its own, and Raft decides by
+its term and truncates at its position: a map would pass later corruption of the file on to both.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from collections.abc import Sequence
 
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.errors import NoSpace
-from quorumlog.storage.files import NO_SPACE_ERRORS, File
+from quorumlog.storage.files import NO_SPACE_ERRORS, File, write_all
 from quorumlog.storage.format import (
     INDEX_HEADER,
     INDEX_HEADER_BYTES,
@@ -30,28 +33,32 @@ class Index:
     - Positions rise from slot to slot without gaps.
     """
 
-    def __init__(self, file: File | None, base: int, data: memoryview, count: int, chain: int = 0) -> None:
-        self._file = file  # None: in memory, and never to grow
-        self._data = data
-        self._capacity = (len(data) - INDEX_HEADER_BYTES) // INDEX_SLOT.size
+    def __init__(self, file: File | None, base: int, data: bytes = b"", chain: int = 0) -> None:
+        """`data`: the content of a sealed index's file."""
+        self._file = file  # None: in memory only, and never to grow
+        self._slots = bytearray(
+            memoryview(data)[INDEX_HEADER_BYTES:]
+        )  # never shrinks: a reader may race a cut
         self.base = base
-        self.count = count
+        self.count = self._capacity = len(self._slots) // INDEX_SLOT.size
         self.chain = chain  # after the last entry, as the header of a sealed one says
 
     @classmethod
     def create(cls, file: File, base: int, capacity: int) -> Index:
         """Return an empty index with room for at least `capacity` entries. Raises NoSpace."""
-        size = file.size()
-        capacity = max(capacity, (size - INDEX_HEADER_BYTES) // INDEX_SLOT.size)
-        return cls(file, base, _mapped(file, size, capacity), 0)
+        index = cls(file, base)
+        index._capacity = _allocate(file, capacity)
+        return index
 
     @classmethod
     def load(cls, file: File, base: int) -> Index | None:
         """Return a sealed index; None if it cannot be believed."""
-        size = file.size()
-        if size < INDEX_HEADER_BYTES:
+        try:
+            data = file.pread(file.size(), 0)
+        except OSError:
             return None
-        data = file.map(size)
+        if len(data) < INDEX_HEADER_BYTES:
+            return None
         magic, version, _, _, stated_base, chain, count, crc, _ = INDEX_HEADER.unpack_from(data)
         (header_sum,) = SUM.unpack_from(data, INDEX_HEADER.size)
         end = INDEX_HEADER_BYTES + count * INDEX_SLOT.size
@@ -60,10 +67,10 @@ class Index:
             and version == VERSION
             and header_sum == masked(crc32c(data[: INDEX_HEADER.size]))
             and stated_base == base
-            and end == size
+            and end == len(data)
             and crc == crc32c(data[INDEX_HEADER_BYTES:])
         )
-        return cls(file, base, data, count, chain) if believable else None
+        return cls(file, base, data, chain) if believable else None
 
     @staticmethod
     def encode(base: int, slots: Sequence[tuple[int, int, int]], chain: int) -> bytes:
@@ -84,31 +91,29 @@ class Index:
         """Raft index of the last entry; base - 1 if there is none."""
         return self.base + self.count - 1
 
+    @property
+    def size_bytes(self) -> int:
+        """Memory that the slots take."""
+        return len(self._slots)
+
     def slot(self, index: int) -> tuple[int, int, int]:
         """Return position, frame size and term of an entry, which must be here."""
-        return INDEX_SLOT.unpack_from(self._data, INDEX_HEADER_BYTES + (index - self.base) * INDEX_SLOT.size)
+        return INDEX_SLOT.unpack_from(self._slots, (index - self.base) * INDEX_SLOT.size)
 
     def reserve(self, count: int) -> None:
-        """Make room for `count` more entries. Raises NoSpace."""
+        """Make room for `count` more entries, so that a full disk cannot stop `seal`. Raises NoSpace."""
         missing = self.count + count - self._capacity
-        if missing > 0:
-            # Another leader's segments may hold more entries than ours would.
-            self._remap(self._capacity + max(missing, self._capacity))
-        elif self._data.readonly:
-            # It was sealed, and its segment is in use again.
-            self._remap(self._capacity)
-
-    def _remap(self, capacity: int) -> None:
+        if missing <= 0:
+            return
         if self._file is None:
             raise NoSpace(f"index of segment {self.base}: there was no room to write it")
-        self._data = _mapped(self._file, len(self._data), capacity)
-        self._capacity = capacity
+        # Another leader's segments may hold more entries than ours would.
+        self._capacity = _allocate(self._file, self._capacity + max(missing, self._capacity))
 
     def add(self, position: int, size: int, term: int) -> None:
         """Publish the next entry; room for it is reserved."""
-        INDEX_SLOT.pack_into(
-            self._data, INDEX_HEADER_BYTES + self.count * INDEX_SLOT.size, position, size, term
-        )
+        at = self.count * INDEX_SLOT.size
+        self._slots[at : at + INDEX_SLOT.size] = INDEX_SLOT.pack(position, size, term)
         self.count += 1
 
     def cut(self, count: int) -> None:
@@ -117,19 +122,15 @@ class Index:
         self.count = count
 
     def seal(self, chain: int) -> None:
-        """Write the header and trim the file. Raises OSError.
+        """Write the file and trim it. Raises OSError.
 
         Not synced: after a power loss the file is checked, and made again if need be.
         """
         if self._file is None:
             return
-        if self._data.readonly:
-            self._remap(self._capacity)
-        end = INDEX_HEADER_BYTES + self.count * INDEX_SLOT.size
-        slots = bytes(self._data[INDEX_HEADER_BYTES:end])
-        self._data[:INDEX_HEADER_BYTES] = Index.encode_header(self.base, chain, self.count, crc32c(slots))
-        self._file.truncate(end)
-        self._data = self._file.map(end)
+        slots = bytes(self._slots[: self.count * INDEX_SLOT.size])
+        write_all(self._file, Index.encode_header(self.base, chain, self.count, crc32c(slots)) + slots, 0)
+        self._file.truncate(INDEX_HEADER_BYTES + len(slots))
         self._capacity = self.count
         self.chain = chain
 
@@ -151,14 +152,14 @@ class Index:
         return low
 
 
-def _mapped(file: File, allocated: int, capacity: int) -> memoryview:
-    size = INDEX_HEADER_BYTES + capacity * INDEX_SLOT.size
+def _allocate(file: File, capacity: int) -> int:
+    """Make room for at least so many slots; return how many fit. Raises NoSpace."""
+    allocated, size = file.size(), INDEX_HEADER_BYTES + capacity * INDEX_SLOT.size
     try:
         if size > allocated:
-            # Allocated, not only extended: a write to a map without space behind it kills the process.
             file.allocate(allocated, size - allocated)
-        return file.map(size, writable=True)
     except OSError as error:
         if error.errno in NO_SPACE_ERRORS:
             raise NoSpace(f"index of {capacity} entries: {error}") from error
         raise
+    return (max(size, allocated) - INDEX_HEADER_BYTES) // INDEX_SLOT.size

@@ -20,6 +20,8 @@ from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.store import Store
 from quorumlog.storage.watermark import Watermark
 
+INDEX_BYTES_MAX = 32 << 20  # of all open ones: 20 segments of 100,000 entries, or 64 of 32,000
+
 
 class SealedSegments:
     """A cache of open sealed segments. Every method may be called from any thread.
@@ -123,8 +125,12 @@ class SealedSegments:
     def _insert(self, segment: Segment) -> None:
         self._open[segment.base] = segment
         self._open.move_to_end(segment.base)
-        if len(self._open) > self._limit:
+        while len(self._open) > self._limit or (len(self._open) > 1 and self._index_bytes > INDEX_BYTES_MAX):
             self._open.popitem(last=False)
+
+    @property
+    def _index_bytes(self) -> int:
+        return sum(segment.index.size_bytes for segment in self._open.values())
 
     def _load(
         self, bases: tuple[int, ...], number: int, active: ActiveSegment, is_whole: Callable[[], bool]
@@ -184,18 +190,16 @@ class SealedSegments:
         data = Index.encode(header.base, found.slots, found.last_chain)
         if not found.damage:
             try:
-                remade = self._write_index(header.base, data)
-                return Index(remade, header.base, remade.map(len(data)), count, found.last_chain)
+                return Index(self._write_index(header.base, data), header.base, data, found.last_chain)
             except OSError:
                 # A full disk: it does in memory, and is made again at the next opening.
                 pass
-        return Index(None, header.base, memoryview(data), len(found.slots), found.last_chain)
+        return Index(None, header.base, data, found.last_chain)
 
     def _write_index(self, base: int, data: bytes) -> File:
         """Put an index there and return it. Raises OSError.
 
-        Under another name first: a thread may still have the old file mapped, and emptying a file under a
-        map kills the process.
+        Under another name first: the scrub may be reading the old file.
         """
         path = self._directory.file(base, "index")
         temporary = path.with_name(path.name + ".tmp")

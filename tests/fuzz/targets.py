@@ -284,8 +284,8 @@ class _Bytes:
     def size(self) -> int:
         return len(self._raw)
 
-    def map(self, size: int, *, writable: bool = False) -> memoryview:
-        return memoryview(self._raw)[:size]
+    def pread(self, size: int, position: int) -> bytes:
+        return self._raw[position : position + size]
 
 
 def _decode_index(raw: bytes) -> object:

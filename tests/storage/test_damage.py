@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.storage import sealed_segments
 from quorumlog.storage.errors import CannotOpen, Damaged, OutOfLog, SyncFailed
 from quorumlog.storage.fences import MAX_DAMAGE
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, STARTS_SEGMENT
@@ -426,6 +427,22 @@ def test_a_segment_that_is_dropped_while_it_is_looked_for_is_out_of_log() -> Non
     log.drop_before(3)
     with pytest.raises(OutOfLog):
         log._get_sealed(bases, 0, log._active)
+
+
+def test_the_indexes_of_open_segments_take_bounded_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sealed_segments, "INDEX_BYTES_MAX", 1)
+    disk, frames = three_segments()
+    log = open_log(disk)
+    assert same([log.read(1), log.read(3)]) == same([frames[0], frames[2]])
+    assert list(log._sealed._open) == [3]
+
+
+def test_an_index_that_cannot_be_read_is_made_again() -> None:
+    disk, frames = three_segments()
+    log = open_log(disk)
+    disk.fail("pread", errno.EIO, name=path(1, "index").name)
+    assert same([log.read(1)]) == same(frames[:1])
+    assert not log.damage
 
 
 def test_remembered_damage_is_bounded() -> None:

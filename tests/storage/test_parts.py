@@ -97,7 +97,7 @@ def test_an_index_that_is_too_short_is_not_believed() -> None:
 
 
 def test_an_index_in_memory_cannot_grow_and_sealing_it_is_nothing() -> None:
-    index = Index(None, 1, memoryview(Index.encode(1, [(4096, 50, 1)], 9)), 1, 9)
+    index = Index(None, 1, Index.encode(1, [(4096, 50, 1)], 9), 9)
     with pytest.raises(NoSpace):
         index.reserve(1)
     index.seal(9)
@@ -222,8 +222,7 @@ def test_real_files_do_what_the_seam_says(tmp_path: Path) -> None:
     file.forget_cache()
     assert file.pread(8, 4) == b"\0onetwo\0"
     assert file.pread(100, 9_990) == bytes(10)
-    view = file.map(100, writable=True)
-    view[0:4] = b"mapp"
+    file.pwritev([b"mapp"], 0)
     file.fsync()
     again = files.open(path, writable=False)
     assert again.pread(4, 0) == b"mapp"

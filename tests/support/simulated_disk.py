@@ -79,12 +79,11 @@ class Inode:
         self.stored_size = 0
         self.dirty: set[int] = set()  # pages
         self.given_up: set[int] = set()  # pages that a failed sync has marked clean: in the cache only
-        self.mapped = False  # writes through the map are not seen: any page may be dirty
 
     def resize(self, size: int) -> None:
         """Set the cached size; new bytes are zero."""
         if size > len(self.cached):
-            # A new buffer: maps of the old one cannot be moved. No code writes through them any more.
+            # A new buffer: maps of the old one cannot be moved.
             self.cached = self.cached + bytes(size - len(self.cached))
         if size < self.size:
             self.cached[size : self.size] = bytes(self.size - size)
@@ -117,7 +116,7 @@ class Inode:
     def dirty_pages(self) -> list[int]:
         """Pages below the size that may differ from the disk, ascending."""
         count = -(-self.size // PAGE_BYTES)
-        pages = range(count) if self.mapped else sorted(page for page in self.dirty if page < count)
+        pages = sorted(page for page in self.dirty if page < count)
         return [page for page in pages if self._cached_page(page) != self._stored_page(page)]
 
     def _cached_page(self, page: int) -> bytes:
@@ -536,13 +535,10 @@ class SimulatedFile:
         """See storage.files."""
         return self._disk.names.get(self._inode.path) is self._inode
 
-    def map(self, size: int, *, writable: bool = False) -> memoryview:
+    def map(self, size: int) -> memoryview:
         """See storage.files."""
         self._disk.call("map", self._path)
         assert 0 < size <= self._inode.size, f"a map of {size} of {self._inode.size} bytes would kill"
-        if writable:
-            self._inode.mapped = True
-            return memoryview(self._inode.cached)[:size]
         return memoryview(self._inode.cached)[:size].toreadonly()
 
     def stamp(self) -> Stamp:
