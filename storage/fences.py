@@ -91,10 +91,10 @@ class Fences:
             self._keep(lambda each: each.base != base)
 
     def clear(self) -> None:
-        """The log was replaced: forget its fences and its damage."""
+        """The log was replaced: forget its fences and its damage. Archive files stay, and so do theirs."""
         with self._lock:
-            self.damage.clear()
-            self._keep(lambda each: False)
+            self._keep(lambda each: each.suffix == "data")
+            self.damage[:] = self._fenced.values()
 
     def _keep(self, is_kept: Callable[[SealedFile], bool]) -> None:
         """Lift the other fences. If there are none, keep the mapping: a new one would look like a change."""
