@@ -27,6 +27,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.proto import identity
+from quorumlog.proto.durable import sync_file, sync_name
 
 AUTHORITY_DAYS = 3650
 CERTIFICATE_DAYS = 365
@@ -219,3 +220,5 @@ def _write(file: Path, content: bytes) -> None:
     descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with open(descriptor, "wb") as opened:
         opened.write(content)
+        sync_file(opened)
+    sync_name(file)

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from quorumlog.node.config.data_directory import DirectoryRefused, NodeDirectory, identity_of, open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
+from quorumlog.proto.durable import sync_file, sync_name
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import StorageError
 from quorumlog.storage.log import Log
@@ -77,6 +78,8 @@ def _note(path: Path, because: str, copied: str) -> None:
     moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     with (path / NOTE_NAME).open("a", encoding="utf-8") as file:
         file.write(f"{moment} {' '.join(because.split())} ({copied})\n")
+        sync_file(file)
+    sync_name(path / NOTE_NAME)
 
 
 if __name__ == "__main__":

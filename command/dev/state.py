@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from quorumlog.local.addresses import Addresses
+from quorumlog.proto.durable import sync_file, sync_name
 
 FILE = "dev.json"
 _FORMAT = 1
@@ -45,8 +46,11 @@ class DevState:
     def write(self, directory: Path) -> None:
         """Replace the file; readers see the old or the new one. Raises OSError."""
         temporary = directory / f".{FILE}-{secrets.token_hex(4)}"
-        temporary.write_text(json.dumps({"format": _FORMAT, **asdict(self)}, indent=2) + "\n", "utf-8")
+        with temporary.open("w", encoding="utf-8") as file:
+            file.write(json.dumps({"format": _FORMAT, **asdict(self)}, indent=2) + "\n")
+            sync_file(file)
         os.replace(temporary, directory / FILE)
+        sync_name(directory / FILE)
 
 
 def read_state(directory: Path) -> DevState | None:

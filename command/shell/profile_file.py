@@ -44,6 +44,7 @@ def save_profiles(profiles: Profiles) -> None:
 
     from quorumlog.client.base.errors import UnknownOption
     from quorumlog.command.shell.profiles import profiles_text
+    from quorumlog.proto.durable import sync_file, sync_name
 
     path = profile_path()
     if path is None:
@@ -53,9 +54,9 @@ def save_profiles(profiles: Profiles) -> None:
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(profiles_text(profiles).encode())
-            file.flush()
-            os.fsync(file.fileno())
+            sync_file(file)
         os.replace(name, path)
     except BaseException:
         os.unlink(name)
         raise
+    sync_name(path)
