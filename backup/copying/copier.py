@@ -18,14 +18,15 @@ from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.describe import Topic
 from quorumlog.client.producer.core import CODECS
 from quorumlog.client.transaction.transactor import Conditions, Transactor
-from quorumlog.proto import service_pb2
+from quorumlog.proto import entry_pb2, service_pb2
 
 LOOK_S: Final = 5.0  # between two looks for new partitions of the source
 _NEW_CLUSTER_S: Final = 0.05
 _RECORDS_AT_ONCE: Final = 10_000
 # Not `max_record_bytes`: it may be lower than the size of older records.
-_SETTINGS: Final = ("cleanup", "retention_ms", "retention_bytes", "retention_records", "key_guards")
-_COMPACTION: Final = ("min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms")
+_SETTINGS: Final = [
+    name for name in entry_pb2.TopicSettings.DESCRIPTOR.fields_by_name if name != "max_record_bytes"
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,8 +82,7 @@ class Copier:
         if name == topic.name and cluster_id == await _cluster_id(self._target):
             hint = "name the target cluster with --servers or --profile, or another topic with --as"
             raise CopyRefused("the source and the target are the same topic", hint=hint)
-        settings = _SETTINGS + (_COMPACTION if topic.cleanup == "compact" else ())
-        await self._target.ensure_topic(name, count, config={key: getattr(topic, key) for key in settings})
+        await self._target.ensure_topic(name, count, config={key: getattr(topic, key) for key in _SETTINGS})
         # The ends before the positions: another copier's step in between must not look like foreign records.
         copy = await self._target.describe_topic(name, consistency="linearizable")
         if len(copy.partitions) > count:

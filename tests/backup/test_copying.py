@@ -91,6 +91,12 @@ async def test_a_new_cluster_is_recognized_later(source: Log, target: Log) -> No
     assert [(await copy(source, target)).copied for _ in range(2)] == [1, 0]
 
 
+async def test_a_topic_keeps_the_settings_of_a_later_compaction(source: Log, target: Log) -> None:
+    await source.alter_topic("t", min_compaction_lag="30d")
+    await copy(source, target)
+    assert (await target.describe_topic("t")).min_compaction_lag_ms == 30 * 86_400_000
+
+
 async def test_a_compacted_topic_keeps_its_settings(source: Log, target: Log) -> None:
     topic = await source.alter_topic("t", cleanup="compact", min_compaction_lag="1h", delete_retention="2h")
     await source.alter_topic("t", key_guards=True)
