@@ -111,13 +111,18 @@ class S3Target:
         """Raises MissingExtra, BackupError."""
         require("s3", "a backup to S3")
         import boto3
+        from botocore.config import Config
 
         self._bucket, _, prefix = where.removeprefix(S3).partition("/")
         if not self._bucket:
             raise BackupError(f"expected {S3}BUCKET or {S3}BUCKET/PREFIX, got {where}")
         self._prefix = prefix.strip("/") + "/" if prefix.strip("/") else ""
+        # Some S3-compatible stores refuse the checksums that boto3 adds by default. Files have their own.
+        config = Config(
+            request_checksum_calculation="when_required", response_checksum_validation="when_required"
+        )
         with _told(where):
-            self._client: Any = boto3.client("s3")
+            self._client: Any = boto3.client("s3", config=config)
 
     def names(self, folder: str) -> Sequence[str]:
         with _told(self._where(folder)):
