@@ -23,7 +23,7 @@ from quorumlog.backup.directory_reader import read_directory
 from quorumlog.backup.index import Backup, BackupError
 from quorumlog.backup.maker import BackupMaker, Source
 from quorumlog.backup.pruner import prune
-from quorumlog.backup.restorer import restore
+from quorumlog.backup.restorer import check_empty, restore
 from quorumlog.backup.target import Target, open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client.aio import AsyncClient
@@ -96,7 +96,8 @@ def _prune(job: Mapping[str, Any], target: Target) -> object:
 
 
 def _inspect(job: Mapping[str, Any], _target: Target) -> object:
-    """Say how far the log of a stopped node reaches."""
+    """Say how far the log of a stopped node reaches, if it can be restored where it is wanted."""
+    check_empty(Path(job["to"]))
     path = Path(job["directory"]).absolute()
     with read_directory(path) as stopped:
         cluster, state = asyncio.run(stopped.state())

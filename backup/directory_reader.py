@@ -44,6 +44,7 @@ class DirectoryReader:
     def __init__(self, cluster: str, log: Log, executor: ThreadPoolExecutor, keyring: Keyring) -> None:
         """Replay the log. Raises StorageError, UnknownEntry."""
         self._cluster = cluster
+        self._log = log
         self._machine = LogMachine(log.views)
         self._reader = Reader(self._machine, log, executor, Encryption(self._machine, keyring))
         base, state = log.load_state()
@@ -63,21 +64,37 @@ class DirectoryReader:
         return self._cluster, entry_pb2.StateSnapshot.FromString(self._machine.snapshot())
 
     async def batches(
-        self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int, *, as_stored: bool = True
+        self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
         """Yield the batches of a partition up to an offset. Raises BackupError, StorageError."""
         found = self._machine.topics.with_id(topic.topic_id)
         assert found is not None, "it is in the state"
         place = Place(found, partition)
-        while offset < end:
+        while (offset := self._after_lost_gap(place, offset)) < end:
             try:
                 selected = self._reader.select(place, offset, MAX_BYTES)
-                message = await self._reader.message(selected, as_stored=as_stored)
+                message = await self._reader.message(selected, as_stored=True)
             except Refusal as refusal:  # files of the archive that this node still lacked
                 raise BackupError(f"the directory is not complete: {refusal}") from refusal
             for batch in service_pb2.FetchResponse.FromString(message).batches:
                 yield batch
             offset = selected.next_offset
+
+    def _after_lost_gap(self, place: Place, offset: int) -> int:
+        """Skip the offsets between the archive and the log, whose file release 35a39b7 has dropped.
+
+        It dropped only files without records. But a node that has not yet applied the move of its log's start
+        may just not know of the files in between.
+        """
+        views = self._machine.views
+        is_current = self._machine.log_start >= self._log.bases[0]
+        if (
+            is_current
+            and place.topic.topic_id in views.archive.topics
+            and not views.is_archived(*place.key, offset)
+        ):
+            return max(offset, views.first_logged_offset(*place.key))
+        return offset
 
 
 @contextmanager

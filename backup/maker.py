@@ -180,7 +180,8 @@ class BackupMaker:
         sum_ = new_archive_sum()
         sum_.update(content)
         file = BackupFile(int.from_bytes(sum_.digest(), "little"), "state", len(content))
-        await self._put(file, content)
+        # Even if it is there: that also makes the names durable that a killed backup has left beside it.
+        await asyncio.to_thread(self._target.write, file.name, content)
         return file
 
     def _known_topics(self, backup: Backup) -> dict[int, BackupTopic]:
@@ -264,7 +265,7 @@ class BackupMaker:
             if ahead_s > 0.01:
                 await asyncio.sleep(ahead_s)
 
-    async def _put(self, file: BackupFile, content: bytes | bytearray) -> None:
+    async def _put(self, file: BackupFile, content: bytearray) -> None:
         """Copy a file to the target, unless it is there."""
         if not await self._is_there(file):
             await asyncio.to_thread(self._target.write, file.name, content)

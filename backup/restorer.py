@@ -1,11 +1,12 @@
 """Restoring: makes the data directory of a node, with which a new cluster begins.
 
-The directory has its name when it is complete. Until then it is beside it, as PATH.restoring, and another
-attempt goes on with what is there.
+It works within the directory, which may be a mount point. `node-id` comes last: until then a node refuses the
+directory, and another attempt resumes with the files that are there.
 """
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from hashlib import blake2b
 from pathlib import Path
@@ -18,7 +19,7 @@ from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import origin_of
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.files import OsFiles, locked_directory
 from quorumlog.storage.format import first_chain
 from quorumlog.storage.log import Log
 from quorumlog.storage.segment_header import SegmentHeader
@@ -29,6 +30,9 @@ PRODUCERS_LATER: Final = 1 << 32
 EPOCHS_LATER: Final = 1 << 16
 
 _UINT32_MAX: Final = 2**32 - 1
+_DRAFT: Final = ".restoring"  # the directory without its records; it also marks a restore as unfinished
+_GROUP: Final = "group-0"
+_IDENTITY: Final = "node-id"
 
 
 def restore(
@@ -47,36 +51,50 @@ def restore(
 
     Raises BackupError, OSError, DirectoryRefused, storage's errors.
     """
-    if path.exists() and any(path.iterdir()):
+    check_empty(path)
+    files, draft, archive = OsFiles(), path / _DRAFT, path / _GROUP / "archive"
+    with locked_directory(path):
+        check_empty(path)  # another restore may have ended since
+        files.make_directory(draft)
+        files.make_directory(archive)
+        content = target.read(backup.state.name)
+        check_file(backup.state, [content])
+        state = restored_state(backup, content, keeps_all=keeps_all)
+        _download(backup, target, archive, report)
+        for left in (*draft.iterdir(), *(each for each in archive.parent.iterdir() if each != archive)):
+            shutil.rmtree(left) if left.is_dir() else left.unlink()
+        _make_directory(draft, node_id, cluster, state)
+        for each in [each for each in (draft / _GROUP).iterdir() if each.name != archive.name]:
+            files.rename(each, path / _GROUP / each.name)
+        files.sync_directory(path / _GROUP)
+        files.rename(draft / _IDENTITY, path / _IDENTITY)
+        files.sync_directory(path)
+        shutil.rmtree(draft)
+
+
+def check_empty(path: Path) -> None:
+    """Raise BackupError unless a directory is missing, empty, or that of an unfinished restore."""
+    names = {each.name for each in path.iterdir()} if path.exists() else set()
+    if _DRAFT in names:
+        names -= {_DRAFT, _GROUP}
+    # A new volume has the first; `cluster reset` keeps its backup in the second.
+    if any(name != "lost+found" and not name.startswith(".backup-") for name in names):
         raise BackupError(f"{path} is not empty: name a new directory")
-    draft = path.with_name(f"{path.name}.restoring")
-    files = draft / "files"
-    OsFiles().make_directory(files)
+
+
+def _download(backup: Backup, target: Target, archive: Path, report: Callable[[int, str], None]) -> None:
+    """Make `archive` hold the backup's records, and nothing else."""
+    wanted = {Path(file.name).name: file for topic in backup.topics for file in topic.files}
+    for left in [each for each in archive.iterdir() if each.name not in wanted]:  # of another backup
+        left.unlink()
     done = 0
-    for file in backup.files:
-        copy = files / Path(file.name).name
-        if not is_intact(file, pieces_of(copy)):  # an earlier attempt may have brought it
-            write_durably(copy, target.pieces(file.name))
-            check_file(file, pieces_of(copy))
+    for name, file in wanted.items():
+        if not is_intact(file, pieces_of(archive / name)):  # an earlier attempt may have brought it
+            write_durably(archive / name, target.pieces(file.name))
+            check_file(file, pieces_of(archive / name))
         done += file.size
         report(done, "")
-    state_file = files / Path(backup.state.name).name
-    state = restored_state(backup, state_file.read_bytes(), keeps_all=keeps_all)
-    data = draft / "data"
-    _remove_draft(data)
-    _make_directory(data, node_id, cluster, state)
-    state_file.unlink()
-    wanted = {Path(file.name).name for file in backup.files}
-    for each in [each for each in files.iterdir() if each.name not in wanted]:  # of another backup
-        each.unlink()
-    OsFiles().sync_directory(files)
-    files.rename(data / "group-0" / "archive")
-    OsFiles().sync_directory(data / "group-0")
-    if path.exists():
-        path.rmdir()
-    data.rename(path)
-    OsFiles().sync_directory(path.parent)
-    draft.rmdir()
+    OsFiles().sync_directory(archive)
 
 
 def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -> entry_pb2.StateSnapshot:
@@ -130,11 +148,3 @@ def _make_directory(path: Path, node_id: str, cluster: str, state: entry_pb2.Sta
         log.install(header, state.SerializeToString(deterministic=True))
     finally:
         log.close()
-
-
-def _remove_draft(path: Path) -> None:
-    """Remove what an interrupted attempt has left: a directory without records."""
-    if path.exists():
-        for each in sorted(path.rglob("*"), reverse=True):
-            each.rmdir() if each.is_dir() else each.unlink()
-        path.rmdir()

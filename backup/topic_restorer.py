@@ -2,26 +2,33 @@
 
 Records keep their partition, order, key, value, headers and timestamp; their offsets begin at 0. Each
 partition is written in order, so its length says how far an interrupted attempt came.
+The backup is read one file at a time, into memory.
 """
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import AsyncIterator, Callable
-from dataclasses import replace
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final, TypeAlias
 
-from quorumlog.backup.directory_reader import DirectoryReader, read_directory
-from quorumlog.backup.index import Backup, BackupError
-from quorumlog.backup.restorer import restore
+from quorumlog.backup.checker import check_file, check_topics
+from quorumlog.backup.index import Backup, BackupError, BackupFile, BackupTopic
+from quorumlog.backup.memory_files import MemoryFiles
 from quorumlog.backup.target import Target
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import TopicExists
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import decode_batch
+from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.keyring import NO_KEYS, Keyring
+from quorumlog.storage.view import BatchRow
+
+_BYTES_AT_ONCE: Final = 1 << 20
+_ROWS_AT_ONCE: Final = 512
+_Batch: TypeAlias = tuple[int, list[ProducerRecord[Any, Any]]]  # with its partition
 
 
 class TopicRestorer:
@@ -48,23 +55,27 @@ class TopicRestorer:
         if not wanted:
             names = ", ".join(topic.name for topic in backup.topics[:10])
             raise BackupError(f"backup {backup.id} has no topic {name!r}; it has {names or 'none'}")
-        with tempfile.TemporaryDirectory(prefix="quorumlog-restore-") as folder:
-            data = Path(folder) / "data"
-            restore(replace(backup, topics=tuple(wanted)), target, data, "n1", backup.cluster, self._report)
-            with read_directory(data, self._keyring) as source:
-                _, state = await source.state()
-                (topic,) = (each for each in state.topics if each.name == name)
-                await self._check_readable(source, topic)
-                await self._create(topic, new_name, resumes=resumes)
-                return await self._write(source, topic, new_name)
-
-    async def _check_readable(self, source: DirectoryReader, topic: entry_pb2.TopicState) -> None:
-        """Read the start of each partition: without the key, fail before the topic is created."""
-        for number, partition in enumerate(topic.partitions):
-            start = partition.start_offset
-            end = min(start + 1, partition.next_offset)
-            async for _ in source.batches(topic, number, start, end, as_stored=False):
-                pass
+        state = entry_pb2.StateSnapshot.FromString(_checked(target, backup.state))
+        check_topics(backup, state)
+        (topic,) = (each for each in state.topics if each.name == name)
+        for file in wanted[
+            0
+        ].files:  # if one is corrupt or a key is missing, fail before the topic is created
+            batch_file = await asyncio.to_thread(_opened, target, file)
+            for _, row in _rows(batch_file, topic):
+                self._keyring.decrypt(row, batch_file.read(row.position, row.body_size))
+        await self._create(topic, new_name, resumes=resumes)
+        there = await self._client.end_offsets(new_name)
+        if len(there) != len(topic.partitions):
+            raise BackupError(
+                f"{new_name} has {len(there)} partitions, in the backup {len(topic.partitions)}"
+            )
+        if any(there.values()):
+            await self._check_begun(self._batches(target, wanted[0], topic), new_name, there)
+        count = await self._write(self._batches(target, wanted[0], topic), new_name, there)
+        if limit := _config_of(topic).get("max_record_bytes"):
+            await self._client.alter_topic(new_name, max_record_bytes=limit)
+        return count
 
     async def _create(self, topic: entry_pb2.TopicState, new_name: str, *, resumes: bool) -> None:
         config = _config_of(topic)
@@ -78,68 +89,83 @@ class TopicRestorer:
                 advice = "restore it under another name, or go on with an interrupted restore"
                 raise BackupError(f"there is a topic {new_name}: {advice}") from None
 
-    async def _write(self, source: DirectoryReader, topic: entry_pb2.TopicState, new_name: str) -> int:
-        there = await self._client.end_offsets(new_name)
-        if len(there) != len(topic.partitions):
-            raise BackupError(
-                f"{new_name} has {len(there)} partitions, in the backup {len(topic.partitions)}"
-            )
-        for number, count in there.items():
-            if count and not await self._has_begun(source, topic, new_name, number, count):
-                raise BackupError(f"{new_name}/{number} has other records: it is not the topic of the backup")
+    async def _write(self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]) -> int:
+        """Write the records after those that are `there`; return how many the topic has then."""
         counts = dict.fromkeys(there, 0)
         async with self._client.producer() as producer:
-            for number in there:
-                async for records in self._records(source, topic, number):
-                    skipped = max(0, there[number] - counts[number])
-                    counts[number] += len(records)
-                    await producer.submit_records(new_name, records[skipped:])
-        ends = await self._client.end_offsets(new_name)
-        if ends != counts:
+            async for number, records in batches:
+                skipped = max(0, there[number] - counts[number])
+                counts[number] += len(records)
+                await producer.submit_records(new_name, records[skipped:])
+        if await self._client.end_offsets(new_name) != counts:
             raise BackupError(
                 f"others have written to {new_name} meanwhile: it is not the topic of the backup"
             )
-        if limit := _config_of(topic).get("max_record_bytes"):
-            await self._client.alter_topic(new_name, max_record_bytes=limit)
         return sum(counts.values())
 
-    async def _has_begun(
-        self, source: DirectoryReader, topic: entry_pb2.TopicState, new_name: str, number: int, count: int
-    ) -> bool:
-        """Is the last record of a partition the one that an earlier attempt has written there?"""
-        async with self._client.consumer(
-            new_name, partitions=[number], start=count - 1, end="latest"
-        ) as consumer:
-            last = await consumer.getone()
-        seen = 0
-        async for records in self._records(source, topic, number):
-            if seen + len(records) >= count:
-                record = records[count - 1 - seen]
-                return (record.value, record.key, record.timestamp_ms) == (
+    async def _check_begun(
+        self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]
+    ) -> None:
+        """Raise BackupError unless each partition ends with the record that an earlier attempt wrote."""
+        unconfirmed = {number for number, count in there.items() if count}
+        seen = Counter[int]()
+        async for number, records in batches:
+            position = there[number] - 1 - seen[number]
+            seen[number] += len(records)
+            if 0 <= position < len(records):
+                async with self._client.consumer(
+                    new_name, partitions=[number], start=there[number] - 1, end="latest"
+                ) as consumer:
+                    last, record = await consumer.getone(), records[position]
+                if (record.value, record.key, record.timestamp_ms) == (
                     last.value,
                     last.key,
                     last.timestamp_ms,
-                )
-            seen += len(records)
-        return False
+                ):
+                    unconfirmed.remove(number)
+        if unconfirmed:
+            raise BackupError(
+                f"{new_name}/{min(unconfirmed)} has other records: it is not the topic of the backup"
+            )
 
-    async def _records(
-        self, source: DirectoryReader, topic: entry_pb2.TopicState, number: int
-    ) -> AsyncIterator[list[ProducerRecord[Any, Any]]]:
-        """Yield the records of a partition, batch by batch."""
-        partition = topic.partitions[number]
-        async for batch in source.batches(
-            topic, number, partition.start_offset, partition.next_offset, as_stored=False
-        ):
-            self._done += len(batch.body)
-            self._report(self._done, topic.name)
-            columns = decode_batch(batch.header, batch.body)
-            first = partition.start_offset - batch.base_offset  # a batch is read whole: some may be deleted
-            yield [
-                ProducerRecord(each.value, each.key, each.headers, number, each.timestamp_ms)
-                for each, delta in zip(columns.records(), columns.offset_deltas, strict=True)
-                if delta >= first
-            ]
+    async def _batches(
+        self, target: Target, backed: BackupTopic, topic: entry_pb2.TopicState
+    ) -> AsyncIterator[_Batch]:
+        """Yield the records batch by batch, those of each partition in order."""
+        for file in backed.files:
+            batch_file = await asyncio.to_thread(_opened, target, file)
+            for number, stored in _rows(batch_file, topic):
+                row, body = self._keyring.decrypt(stored, batch_file.read(stored.position, stored.body_size))
+                self._done += len(body)
+                self._report(self._done, topic.name)
+                columns = decode_batch(row.header(), body)
+                first = topic.partitions[number].start_offset - row.base_offset  # some may be deleted
+                records = [
+                    ProducerRecord(each.value, each.key, each.headers, number, each.timestamp_ms)
+                    for each, delta in zip(columns.records(), columns.offset_deltas, strict=True)
+                    if delta >= first
+                ]
+                yield number, records
+
+
+def _checked(target: Target, file: BackupFile) -> bytes:
+    content = target.read(file.name)
+    check_file(file, [content])
+    return content
+
+
+def _opened(target: Target, file: BackupFile) -> BatchFile:
+    memory = MemoryFiles({Path(file.name).name: bytearray(_checked(target, file))})
+    return BatchFile.of_archive(memory.file_system, Path(file.name))
+
+
+def _rows(file: BatchFile, topic: entry_pb2.TopicState) -> Iterator[tuple[int, BatchRow]]:
+    """Yield a file's batches from the start of each partition on, with the partition's number."""
+    for number, partition in enumerate(topic.partitions):
+        offset = max(partition.start_offset, file.view.first_offset(topic.topic_id, number) or 0)
+        while rows := file.view.rows(topic.topic_id, number, offset, _BYTES_AT_ONCE, _ROWS_AT_ONCE):
+            yield from ((number, row) for row in rows)
+            offset = rows[-1].next_offset
 
 
 def _config_of(topic: entry_pb2.TopicState) -> dict[str, Any]:

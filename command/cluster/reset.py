@@ -61,10 +61,9 @@ def _reset(options: Options, new: Path) -> int:
         raise BackupFailed(f"{options.directory} is not the data directory of a node")
     if not new.parent.is_dir():
         raise BackupFailed(f"there is no directory {new.parent}")
-    if new.exists() and any(new.iterdir()):
-        raise BackupFailed(f"{new} is not empty: name a new directory")
-    with tempfile.TemporaryDirectory(prefix=f"{new.name}.backup-", dir=new.parent) as backup:
-        found = run_job(do="inspect", target=backup, directory=options.directory)
+    # Within a directory that exists: it may be a mount point, and its parent small or read-only.
+    with tempfile.TemporaryDirectory(prefix=".backup-", dir=new if new.is_dir() else new.parent) as backup:
+        found = run_job(do="inspect", target=backup, directory=options.directory, to=str(new))
         node, cluster = found["node_id"], found["cluster"]
         complain(_losses(found))
         code = declined(options, f"resetting {cluster}", f"begin {cluster} again with the data of {node}")

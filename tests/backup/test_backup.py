@@ -154,7 +154,11 @@ async def test_damage_and_loss_are_found(
         check(backup, target, silent)
     with pytest.raises(BackupError, match="is damaged"):
         restore(backup, target, tmp_path / "copy", "n1", "quorumlog", silent)
-    assert not (tmp_path / "copy").exists()
+    with pytest.raises(DirectoryRefused, match="node-id: missing"):
+        quorumlog.open(tmp_path / "copy")
+    with pytest.raises(BackupError, match="is damaged"):
+        await TopicRestorer(log, silent).restore(backup, target, "orders", "again", resumes=False)
+    assert len(await log.list_topics()) == 1
     path.unlink()
     with pytest.raises(BackupError, match="is missing"):
         check(backup, target, silent)
@@ -290,14 +294,34 @@ async def test_another_attempt_trusts_no_file_of_an_earlier_one(
     """After a power cut a file may have its name, and no bytes."""
     await fill(log, "orders", 10)
     backup = await back_up(log, target)
-    files = tmp_path / "copy.restoring" / "files"
+    files = tmp_path / "copy" / "group-0" / "archive"
     files.mkdir(parents=True)
+    (tmp_path / "copy" / ".restoring" / "group-0").mkdir(parents=True)
+    (files.parent / "term").touch()
     (files / Path(backup.files[1].name).name).touch()
     (files / "1.state").touch()  # of another backup
     restore(backup, target, tmp_path / "copy", "n1", "quorumlog", silent)
     assert not (tmp_path / "copy" / "group-0" / "archive" / "1.state").exists()
     async with quorumlog.open_async(tmp_path / "copy") as copy:
         assert await content(copy) == await content(log)
+
+
+async def test_a_restore_stays_within_its_directory(
+    log: AsyncEmbeddedLog, target: DirectoryTarget, tmp_path: Path
+) -> None:
+    """A mount point can be neither removed nor replaced, and a new volume has lost+found."""
+    await fill(log, "orders", 10)
+    backup, volume = await back_up(log, target), tmp_path / "mnt" / "volume"
+    (volume / "lost+found").mkdir(parents=True)
+    before = volume.stat().st_ino, volume.parent.stat().st_mtime_ns
+    restore(backup, target, volume, "n1", "quorumlog", silent)
+    assert (volume.stat().st_ino, volume.parent.stat().st_mtime_ns) == before
+    assert {each.name for each in volume.iterdir()} == {"lost+found", "group-0", "node-id"}
+    async with quorumlog.open_async(volume) as copy:
+        assert await content(copy) == await content(log)
+    (volume / "node-id").unlink()
+    with pytest.raises(BackupError, match="is not empty"):
+        restore(backup, target, volume, "n1", "quorumlog", silent)
 
 
 async def test_a_table_s_file_is_of_one_cluster(

@@ -19,6 +19,7 @@ from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.index import Backup, BackupError
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.target import DirectoryTarget, open_target
+from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import ProducerRecord
 from quorumlog.node.raft_group import backup_leases
 from tests.backup.test_backup import back_up, content, fill, log, silent, target
@@ -175,10 +176,14 @@ async def test_the_index_is_written_once_however_many_topics_there_are(log, tmp_
     assert [name for name in written if name.endswith(".json")] == [index_name(backup.id)]
 
 
-async def test_a_backup_needs_no_temporary_directory(log, target, tmp_path, monkeypatch):
+async def test_a_backup_and_the_restore_of_a_topic_need_no_temporary_directory(
+    log, target, tmp_path, monkeypatch
+):
     await fill(log, "orders", 4)
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
-    await back_up(log, target)
+    monkeypatch.setattr(maker, "FILE_BYTES", 1)
+    backup = await back_up(log, target)
+    assert await TopicRestorer(log, silent).restore(backup, target, "orders", "again", resumes=False) == 4
 
 
 async def test_backups_that_begin_in_the_same_millisecond_do_not_collide(log, target, monkeypatch):

@@ -120,6 +120,31 @@ def test_a_backup_opens_and_restores(commit: str, start_cluster: StartCluster, t
         check(log, release)
 
 
+LOST_GAP = """
+import sys, time, quorumlog
+from quorumlog.node.service.cleaner import cleaner
+cleaner.PAUSE_S = 0.2
+with quorumlog.open(sys.argv[1]) as log, log.producer() as producer:
+    log.create_topic("orders")
+    producer.send("orders", b"coffee")
+    log.redact("orders", 0, 0)
+    topics = log._client._node._parts.raft_group.machine.archives.topics
+    while not topics or any(each.files for each in list(topics.values())):
+        time.sleep(0.1)
+    producer.send("orders", b"tea")
+"""
+
+
+@pytest.mark.integration
+def test_a_directory_whose_gap_35a39b7_has_lost_is_backed_up(tmp_path: Path) -> None:
+    """That release dropped the archive file of a topic whose only record was redacted."""
+    data, backups = str(tmp_path / "log"), str(tmp_path / "backups")
+    released_build("35a39b7").python("-c", LOST_GAP, data)
+    CHECKOUT.python(*CLI, "backup", "create", backups, "--data", data)
+    with quorumlog.open(f"backup:{backups}") as log, log.consumer("orders", end="latest") as consumer:
+        assert [(each.offset, each.value) for each in consumer] == [(1, b"tea")]
+
+
 @pytest.mark.parametrize("loss", ["record", "topic"])
 def test_lost_data_is_noticed(loss: str, tmp_path: Path) -> None:
     with quorumlog.open(tmp_path / "log") as log:
