@@ -17,12 +17,12 @@ from collections import Counter
 from typing import Final
 
 from quorumlog.node.logs import audit
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import is_user_topic
 from quorumlog.node.security.auditor_call import AuditorCall
 from quorumlog.node.service.call import UnaryMethod
 from quorumlog.node.service.refusal_table import refused_for
-from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.identity import AUDIT_TOPIC

@@ -9,6 +9,7 @@ from quorumlog.machine.result import TopicCreated, TopicDeleted
 from quorumlog.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check_name, unknown_partition
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.raft_group.freshness import WAIT_S
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
@@ -18,7 +19,7 @@ from quorumlog.node.service.call import Call, deadline_of, parse
 from quorumlog.node.service.cleaner.dead_bytes import dead_bytes
 from quorumlog.node.service.cleaner.keys import same_key_before
 from quorumlog.node.service.rights import require_changeable, require_topic
-from quorumlog.node.service.write import Write, WriteRouter, run_alone
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.delays import PREFIX

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from quorumlog.machine.result import LevelSet
 from quorumlog.node.raft_group.leadership import Leadership
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, parse
-from quorumlog.node.service.write import Write, WriteRouter, run_alone
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import Method
 from quorumlog.proto.reason import Reason

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.client import AsyncClient, InvalidRequest
-from quorumlog.node.service.write import run_alone
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PARTITIONS
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of

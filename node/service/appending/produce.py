@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, cast
 from quorumlog.machine.result import Appended
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.raft_group.leadership import Leadership, rests_on_state
+from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
@@ -22,7 +23,7 @@ from quorumlog.node.service.appending.append_request import AppendRequest
 from quorumlog.node.service.call import Call, parse
 from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.node.service.throttle import ASKING, WRITING, Throttle
-from quorumlog.node.service.write import Write, WriteRouter, proposal_of, results_of
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from quorumlog.machine.result import ProducerOpened
 from quorumlog.node.raft_group.freshness import WAIT_S
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import RAFT_GROUP, raft_index_after, token_at
 from quorumlog.node.service.call import Call, deadline_of, parse
 from quorumlog.node.service.rights import audit_request
-from quorumlog.node.service.write import Write, WriteRouter, run_alone
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import Method
 from quorumlog.proto.reason import Reason

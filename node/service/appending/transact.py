@@ -10,6 +10,7 @@ from quorumlog.machine.group.settled import Settled
 from quorumlog.machine.producer.producer import RECENT_BATCHES
 from quorumlog.machine.result import NO_OFFSET, Appended, Transacted
 from quorumlog.node.config.node_config import Limits
+from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
@@ -20,7 +21,7 @@ from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.node.service.queue.settler import Where
 from quorumlog.node.service.rights import hiding_names, require_topic
 from quorumlog.node.service.throttle import WRITING, Throttle
-from quorumlog.node.service.write import Write, WriteRouter, proposal_of, results_of
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX, Method
 from quorumlog.proto.reason import Reason

@@ -15,10 +15,10 @@ from dataclasses import replace
 from typing import Final
 
 from quorumlog.machine.topics import Topic
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.cleaner import condensing
 from quorumlog.node.service.cleaner.cleaner_stats import CleanerStats
-from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.order import Condensed, CondenseOrder

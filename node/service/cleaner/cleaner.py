@@ -16,6 +16,7 @@ from typing import Final
 
 from quorumlog.machine.topics import UNLIMITED, Topic
 from quorumlog.node.config.node_config import LogConfig
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.cleaner.archiver import Archiver
@@ -23,7 +24,6 @@ from quorumlog.node.service.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.service.cleaner.compactor import Compactor
 from quorumlog.node.service.cleaner.log_front import LogFront
 from quorumlog.node.service.cleaner.starts import first_kept
-from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import NotConfirmed, RaftError
 from quorumlog.raft.base.status import Role

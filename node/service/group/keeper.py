@@ -15,12 +15,12 @@ from quorumlog.node.coordinator.coordinator import Coordinator
 from quorumlog.node.coordinator.expiry import expired, unused_names
 from quorumlog.node.coordinator.lease_clock import LeaseClock
 from quorumlog.node.coordinator.readers import Readers
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.queue.keeper import QueueKeeper
-from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError

@@ -11,12 +11,12 @@ from typing import Final
 
 from quorumlog.machine.group.group import Group
 from quorumlog.node.coordinator.coordinator import GIVE_BACK_S
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.group.keeper import GroupKeeper
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.node.service.refusal_table import failure_for, refused_for
-from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2, service_pb2
 
 _PROPOSAL_S: Final = 10.0

@@ -6,12 +6,12 @@ from collections.abc import Iterable
 
 from quorumlog.machine.group.group import Group
 from quorumlog.machine.result import GroupCreated
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.rights import require_changeable
 from quorumlog.node.service.throttle import lowest_limit
-from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import Method
 from quorumlog.proto.reason import Reason

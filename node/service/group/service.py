@@ -12,13 +12,14 @@ from quorumlog.machine.group.ownership import NO_ONE
 from quorumlog.machine.group.settled import Settled
 from quorumlog.machine.topics import Topic
 from quorumlog.node.raft_group.freshness import WAIT_S
+from quorumlog.node.raft_group.proposals import run_alone, run_together
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import raft_index_after, token_at
 from quorumlog.node.service.call import Call, Caller, deadline_of, parse
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
 from quorumlog.node.service.rights import sees_topic
-from quorumlog.node.service.write import Write, WriteRouter, run_alone, run_together
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT, Method
 from quorumlog.proto.reason import Reason

@@ -12,6 +12,7 @@ from quorumlog.machine.group.member import Member
 from quorumlog.machine.group.memberships import unknown_member
 from quorumlog.machine.result import MemberJoined, Refused
 from quorumlog.node.raft_group.leadership import not_leader
+from quorumlog.node.raft_group.proposals import run_alone, run_together
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
@@ -22,7 +23,6 @@ from quorumlog.node.service.group.keeper import GroupKeeper, group_of
 from quorumlog.node.service.group.member_partitions import MemberPartitions
 from quorumlog.node.service.group.requests import group_named, require_quota, settings_of
 from quorumlog.node.service.queue.member_jobs import MemberJobs
-from quorumlog.node.service.write import run_alone, run_together
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.reason import Reason
 

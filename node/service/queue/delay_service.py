@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.call import Call, parse
 from quorumlog.node.service.group.requests import group_named, settings_of
-from quorumlog.node.service.write import Write, WriteRouter, run_alone
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PARTITIONS, topic_of
 from quorumlog.proto.protocol import Method

@@ -18,6 +18,7 @@ from quorumlog.node.coordinator.dispatcher import Dispatcher, Job
 from quorumlog.node.coordinator.lease_clock import LeaseClock
 from quorumlog.node.coordinator.queue_partition import Range
 from quorumlog.node.coordinator.readers import Readers
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place as TopicPlace
 from quorumlog.node.raft_group.refusal import Refusal
@@ -26,7 +27,6 @@ from quorumlog.node.service.queue.dead_letters import DeadLetters
 from quorumlog.node.service.queue.gaps import Gaps
 from quorumlog.node.service.queue.lanes import Lanes
 from quorumlog.node.service.queue.settler import Settler, Where
-from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason

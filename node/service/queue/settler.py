@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from quorumlog.machine.group.settled import Failure, Run, Settled, failed_records, lengths_of
 from quorumlog.node.coordinator.assignors import Place
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import OutcomeUnknown
 

@@ -8,11 +8,12 @@ from quorumlog.machine.result import AccessChanged
 from quorumlog.node.config.grants import GrantTable, granted, why_allowed
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.raft_group.freshness import WAIT_S
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import raft_index_after, token_at
 from quorumlog.node.service.call import Call, Caller, deadline_of, parse
-from quorumlog.node.service.write import Write, WriteRouter, run_alone
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.identity import ADMIN, ROLES

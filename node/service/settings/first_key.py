@@ -10,10 +10,10 @@ import asyncio
 import logging
 from typing import Final
 
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.cluster import StatusSource
-from quorumlog.node.service.write import run_alone
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
@@ -12,7 +13,7 @@ from quorumlog.node.service.call import Call, parse
 from quorumlog.node.service.cluster import StatusSource
 from quorumlog.node.service.rights import audit_request
 from quorumlog.node.service.settings.first_key import FirstKey, check_members
-from quorumlog.node.service.write import Write, WriteRouter, run_alone
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import NO_KEY, Method
 from quorumlog.proto.reason import Reason

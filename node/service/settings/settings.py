@@ -11,12 +11,13 @@ from typing import Final
 from quorumlog.node.config.node_config import Config, ShownSetting
 from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS, nearest
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.call import Call, parse
 from quorumlog.node.service.rights import audit_request
-from quorumlog.node.service.write import Write, WriteRouter, run_alone
+from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import Method
 from quorumlog.proto.reason import Reason

@@ -1,0 +1,74 @@
+"""Proposals: turns operations into a replicated command, and the command's outcome into results."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from quorumlog.machine.result import OperationResult, Refused
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.entry import command_fragment
+from quorumlog.raft.base.proposal import Committed, Proposal
+
+
+def proposal_of(
+    raft_group: RaftGroup,
+    operations: Sequence[entry_pb2.Operation],
+    bodies: tuple[bytes, ...] = (),
+    *,
+    solo: bool = False,
+    owner: str = "",
+) -> Proposal:
+    """Return the proposal of one command; `bodies`: the plain ones of its appends, in order.
+
+    Raises Refusal (UNSUPPORTED) if the log cannot have it yet; KeyMissing.
+    """
+    command = entry_pb2.Command(operations=operations)
+    machine = raft_group.machine
+    level = machine.level_of(command)
+    if level > machine.feature_level and (unsupported := machine.why_unsupported(command)) is not None:
+        raise Refusal.of(unsupported)
+    if bodies and not raft_group.encryption.is_off:
+        headers = [each.append.batch for each in command.operations if each.HasField("append")]
+        bodies = tuple(raft_group.encryption.encrypt(*batch) for batch in zip(headers, bodies, strict=True))
+    return Proposal(command_fragment(command), bodies, solo, owner, level)
+
+
+async def run_alone(
+    raft_group: RaftGroup,
+    operation: entry_pb2.Operation,
+    timeout_s: float,
+    *,
+    solo: bool = False,
+    owner: str = "",
+) -> tuple[Committed, OperationResult]:
+    """Replicate a command of one operation; `solo` keeps its entry to itself. `owner`: see Call.
+
+    Raises Refusal if the state machine refuses it, raft.errors if replication fails.
+    """
+    proposal = proposal_of(raft_group, [operation], solo=solo, owner=owner)
+    committed = await raft_group.consensus.propose(proposal, timeout_s)
+    (result,) = results_of(committed.result)
+    return committed, result
+
+
+async def run_together(
+    raft_group: RaftGroup, operations: Sequence[entry_pb2.Operation], timeout_s: float, owner: str
+) -> Committed:
+    """Replicate several operations as one command: all of them are carried out, or none.
+
+    Raises Refusal if the state machine refuses one, raft.errors if replication fails.
+    """
+    proposal = proposal_of(raft_group, operations, owner=owner)
+    committed = await raft_group.consensus.propose(proposal, timeout_s)
+    results_of(committed.result)
+    return committed
+
+
+def results_of(result: object) -> tuple[OperationResult, ...]:
+    """Return the results of a command's operations. Raises Refusal if it was refused."""
+    if isinstance(result, Refused):
+        raise Refusal.of(result)
+    assert isinstance(result, tuple), f"the machine's results are tuples, not {result!r}"
+    return result  # consensus carries results without looking at them
