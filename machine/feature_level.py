@@ -5,6 +5,7 @@ others have. So the level rises by an entry of its own, and only after every mem
 
     level 1   topics, appends, idempotent producers, retention of the whole log
     level 2   guards, transactions, producers with names
+    level 3   undo and compaction state survive moves, redactions finish in rounds
 
 What a level brings is in one release at least; a new field of a known operation is a level, too.
 """
@@ -22,7 +23,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import UnknownEntry as UnknownEntry
 from quorumlog.proto.reason import Reason
 
-NEWEST_LEVEL: Final = 2
+NEWEST_LEVEL: Final = 3
 
 
 class FeatureLevel(Part):

@@ -39,7 +39,7 @@ from quorumlog.machine.state_interval import StateInterval
 from quorumlog.machine.topics import Topics
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import birth_id_of
-from quorumlog.proto.entry import command_fragment, parse_entry
+from quorumlog.proto.entry import parse_entry
 from quorumlog.storage.format import (
     FRAME_HEADER_BYTES,
     KIND_COMMANDS,
@@ -49,7 +49,7 @@ from quorumlog.storage.format import (
 )
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.sealable import Sealable
-from quorumlog.storage.view import ActiveView, PartitionKey, SealedView
+from quorumlog.storage.view import ActiveView, PartitionKey
 from quorumlog.storage.view_set import ViewSet
 
 # All parts. A new one is a line here: its operations, its state and its bounds come with it.
@@ -121,7 +121,7 @@ class LogMachine:
 
     @property
     def log_limits(self) -> Mapping[int, int]:
-        """See Machine."""
+        """The limits of the whole log that the cluster has set, by entry_pb2.LogLimit."""
         return self._settings.log_limits
 
     @property
@@ -195,27 +195,9 @@ class LogMachine:
         self._state_interval.made(cut)
         return Sealable(finished.base, finished, base, cut.to_bytes)
 
-    def move_log_start(self, base: int) -> bytes:
-        """See Machine. The offsets are those of the sealed view, so that no applier needs a file for them."""
-        archive = self.views.archive
-        ends = [(key, end if end > archive.end(*key) else 0) for key, end in self.views.ends_before(base)]
-        move = self._retention.move_to(base, ends)
-        return command_fragment(entry_pb2.Command(operations=[entry_pb2.Operation(move_log_start=move)]))
-
-    def can_be_read(self, view: SealedView) -> bool:
+    def may_archive(self, origin: tuple[int, int]) -> bool:
         """See Machine."""
-        return self._retention.can_be_read(view)
-
-    def may_expire(self, view: SealedView) -> bool:
-        """See Machine."""
-        return self._retention.may_expire(view)
-
-    def compacted_in(self, view: SealedView) -> set[int]:
-        """Return the compacted topics that are read from a segment."""
-        return set(self._retention.compacted_in(view))
-
-    def may_archive(self, topic_id: int, replaces: int) -> bool:
-        """See Machine."""
+        topic_id, replaces = origin
         return topic_id > self.applied_index or self.archives.may_archive(topic_id, replaces)
 
     def sealed(self, base: int) -> None:

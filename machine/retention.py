@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -14,7 +14,6 @@ from quorumlog.machine.result import LogStartMoved, Refused, StartsMoved
 from quorumlog.machine.topics import Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.view import PartitionKey, SealedView
 
 
 class Retention(Part):
@@ -30,46 +29,13 @@ class Retention(Part):
         self._archives = parts[Archives]
         self._redactions = parts[Redactions]
         self.log_start = 0  # base of the first segment that is kept; 0: all are
-        self._pin = 0, (0, 0), 0  # segment, partition and end of records there that could be read lately
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
         return {
-            "move_log_start": Handler(self._check_move, self._move),
+            "move_log_start": Handler(self._check_move, self._move, field_levels={"keeps_undo": 3}),
             "move_starts": Handler(self._check_starts, self._move_starts, level=2),
         }
-
-    def can_be_read(self, view: SealedView) -> bool:
-        """Can any record still be read from a segment? Asked again and again of the log's oldest one."""
-        base, key, end = self._pin
-        if base == view.base and self._is_readable(base, key, end):
-            return True
-        for key, end in view.ends():
-            if self._is_readable(view.base, key, end):
-                self._pin = view.base, key, end
-                return True
-        return False
-
-    def may_expire(self, view: SealedView) -> bool:
-        """May a limit of the log take a segment? Not while a compacted topic reads its records from there."""
-        return not any(self.compacted_in(view))
-
-    def compacted_in(self, view: SealedView) -> Iterator[int]:
-        """Yield the ids of compacted topics that are read from a segment; perhaps again and again."""
-        for (topic_id, number), end in view.ends():
-            topic = self._topics.with_id(topic_id)
-            if (
-                topic is not None
-                and topic.settings.is_compacted
-                and topic.partitions[number].start_offset < end
-                and self._archives.is_logged(topic_id, view.base)
-            ):
-                yield topic_id
-
-    def _is_readable(self, base: int, key: PartitionKey, end: int) -> bool:
-        topic = self._topics.with_id(key[0])
-        is_kept = topic is not None and topic.partitions[key[1]].start_offset < end
-        return is_kept and self._archives.is_needed(key[0], base)
 
     def save(self) -> Saved:
         """See Part."""
@@ -78,25 +44,6 @@ class Retention(Part):
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
         """See Part."""
         return partial(setattr, self, "log_start", snapshot.log_start)
-
-    def move_to(self, base: int, ends: Iterable[tuple[PartitionKey, int]]) -> entry_pb2.MoveLogStart:
-        """Return the operation that moves the start to segment `base`.
-
-        `ends`: for each partition, ascending, the offset after its last record before that segment; 0: the
-        partition loses nothing.
-        """
-        starts: dict[int, list[int]] = {}
-        for (topic_id, _), next_offset in ends:
-            starts.setdefault(topic_id, []).append(next_offset)
-        return entry_pb2.MoveLogStart(
-            raft_index=base,
-            archived_at=self._archives.changed_at,
-            topics=[
-                entry_pb2.TopicStart(topic_id=topic_id, start_offsets=offsets)
-                for topic_id, offsets in starts.items()
-                if any(offsets) and self._topics.with_id(topic_id) is not None
-            ],
-        )
 
     def _check_move(self, move: entry_pb2.MoveLogStart, context: Context) -> Refused | None:
         active = context.view.base
@@ -109,7 +56,8 @@ class Retention(Part):
 
     def _move(self, move: entry_pb2.MoveLogStart, _finding: None, context: Context) -> LogStartMoved:
         self.log_start = move.raft_index
-        self._archives.log_starts_at(move.raft_index)
+        if not move.keeps_undo:
+            self._archives.log_starts_at(move.raft_index)
         self._redactions.log_starts_at(move.raft_index)
         self._lift(move.topics, context)
         return LogStartMoved(move.raft_index)

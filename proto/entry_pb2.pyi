@@ -193,7 +193,7 @@ class TopicSettings(_message.Message):
     def __init__(self, retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., retention_records: _Optional[int] = ..., cleanup: _Optional[_Union[Cleanup, str]] = ..., min_compaction_lag_ms: _Optional[int] = ..., max_compaction_lag_ms: _Optional[int] = ..., delete_retention_ms: _Optional[int] = ..., max_record_bytes: _Optional[int] = ..., key_guards: bool = ...) -> None: ...
 
 class ArchiveTopic(_message.Message):
-    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through")
+    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
     NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
@@ -205,6 +205,11 @@ class ArchiveTopic(_message.Message):
     TOMBSTONES_BEFORE_FIELD_NUMBER: _ClassVar[int]
     DELETES_GONE_FIELD_NUMBER: _ClassVar[int]
     REDACTED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_UNDO_FIELD_NUMBER: _ClassVar[int]
+    UNDO_FIELD_NUMBER: _ClassVar[int]
+    DIRTY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DIRTY_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    YOUNG_FROM_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     replaces: int
     next_base: int
@@ -216,7 +221,28 @@ class ArchiveTopic(_message.Message):
     tombstones_before: int
     deletes_gone: _containers.RepeatedScalarFieldContainer[int]
     redacted_through: int
-    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ...) -> None: ...
+    keeps_undo: bool
+    undo: UndoFiles
+    dirty_bytes: int
+    dirty_since_ms: int
+    young_from: int
+    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., keeps_undo: bool = ..., undo: _Optional[_Union[UndoFiles, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., young_from: _Optional[int] = ...) -> None: ...
+
+class UndoFiles(_message.Message):
+    __slots__ = ("next_base", "files", "sizes", "redacted_through", "dirty_bytes", "dirty_since_ms")
+    NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
+    FILES_FIELD_NUMBER: _ClassVar[int]
+    SIZES_FIELD_NUMBER: _ClassVar[int]
+    REDACTED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    DIRTY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DIRTY_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    next_base: int
+    files: _containers.RepeatedScalarFieldContainer[int]
+    sizes: _containers.RepeatedScalarFieldContainer[int]
+    redacted_through: int
+    dirty_bytes: int
+    dirty_since_ms: int
+    def __init__(self, next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ...) -> None: ...
 
 class UseKey(_message.Message):
     __slots__ = ("key_id", "rewrite")
@@ -227,18 +253,20 @@ class UseKey(_message.Message):
     def __init__(self, key_id: _Optional[int] = ..., rewrite: bool = ...) -> None: ...
 
 class Redact(_message.Message):
-    __slots__ = ("topic_id", "partition", "offsets", "done", "archived_at")
+    __slots__ = ("topic_id", "partition", "offsets", "done", "archived_at", "through")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
     ARCHIVED_AT_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     done: bool
     archived_at: int
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., done: bool = ..., archived_at: _Optional[int] = ...) -> None: ...
+    through: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., done: bool = ..., archived_at: _Optional[int] = ..., through: _Optional[int] = ...) -> None: ...
 
 class SettleArchive(_message.Message):
     __slots__ = ("topic_id", "undo")
@@ -658,14 +686,16 @@ class SetQuota(_message.Message):
     def __init__(self, clients: _Optional[str] = ..., produce_bytes_per_s: _Optional[int] = ..., consume_bytes_per_s: _Optional[int] = ..., requests_per_s: _Optional[int] = ..., max_groups: _Optional[int] = ..., max_members: _Optional[int] = ...) -> None: ...
 
 class MoveLogStart(_message.Message):
-    __slots__ = ("raft_index", "topics", "archived_at")
+    __slots__ = ("raft_index", "topics", "archived_at", "keeps_undo")
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     ARCHIVED_AT_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_UNDO_FIELD_NUMBER: _ClassVar[int]
     raft_index: int
     topics: _containers.RepeatedCompositeFieldContainer[TopicStart]
     archived_at: int
-    def __init__(self, raft_index: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicStart, _Mapping]]] = ..., archived_at: _Optional[int] = ...) -> None: ...
+    keeps_undo: bool
+    def __init__(self, raft_index: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicStart, _Mapping]]] = ..., archived_at: _Optional[int] = ..., keeps_undo: bool = ...) -> None: ...
 
 class TopicStart(_message.Message):
     __slots__ = ("topic_id", "start_offsets")
@@ -776,16 +806,18 @@ class PartitionState(_message.Message):
     def __init__(self, start_offset: _Optional[int] = ..., next_offset: _Optional[int] = ...) -> None: ...
 
 class RedactedTopic(_message.Message):
-    __slots__ = ("topic_id", "raft_index", "partitions", "changes_key")
+    __slots__ = ("topic_id", "raft_index", "partitions", "changes_key", "earlier")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     CHANGES_KEY_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     raft_index: int
     partitions: _containers.RepeatedCompositeFieldContainer[RedactedPartition]
     changes_key: bool
-    def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[RedactedPartition, _Mapping]]] = ..., changes_key: bool = ...) -> None: ...
+    earlier: RedactedTopic
+    def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[RedactedPartition, _Mapping]]] = ..., changes_key: bool = ..., earlier: _Optional[_Union[RedactedTopic, _Mapping]] = ...) -> None: ...
 
 class RedactedPartition(_message.Message):
     __slots__ = ("partition", "offsets")
@@ -796,7 +828,7 @@ class RedactedPartition(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ArchivedTopicState(_message.Message):
-    __slots__ = ("topic_id", "raft_index", "next_base", "files", "sizes", "records", "tombstones", "alone_before", "alone_since", "alone_since_ms", "deletes_gone", "deletes_since", "archived_ms", "redacted_through", "before")
+    __slots__ = ("topic_id", "raft_index", "next_base", "files", "sizes", "records", "tombstones", "alone_before", "alone_since", "alone_since_ms", "deletes_gone", "deletes_since", "archived_ms", "redacted_through", "before", "dirty_bytes", "dirty_since_ms")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
@@ -812,6 +844,8 @@ class ArchivedTopicState(_message.Message):
     ARCHIVED_MS_FIELD_NUMBER: _ClassVar[int]
     REDACTED_THROUGH_FIELD_NUMBER: _ClassVar[int]
     BEFORE_FIELD_NUMBER: _ClassVar[int]
+    DIRTY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DIRTY_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     raft_index: int
     next_base: int
@@ -827,7 +861,9 @@ class ArchivedTopicState(_message.Message):
     archived_ms: int
     redacted_through: int
     before: ArchivedTopicState
-    def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., alone_before: _Optional[int] = ..., alone_since: _Optional[int] = ..., alone_since_ms: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., deletes_since: _Optional[int] = ..., archived_ms: _Optional[int] = ..., redacted_through: _Optional[int] = ..., before: _Optional[_Union[ArchivedTopicState, _Mapping]] = ...) -> None: ...
+    dirty_bytes: int
+    dirty_since_ms: int
+    def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., alone_before: _Optional[int] = ..., alone_since: _Optional[int] = ..., alone_since_ms: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., deletes_since: _Optional[int] = ..., archived_ms: _Optional[int] = ..., redacted_through: _Optional[int] = ..., before: _Optional[_Union[ArchivedTopicState, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ...) -> None: ...
 
 class ProducerState(_message.Message):
     __slots__ = ("producer_id", "epoch", "streams", "name", "identity", "mark", "last_transaction", "opener", "opened_ms")

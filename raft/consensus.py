@@ -163,6 +163,9 @@ class Consensus:
     async def spread(self, files: Sequence[int], timeout_s: float) -> None:
         await self._administration.spread(files, timeout_s)
 
+    def may_start_at(self, base: int) -> bool:
+        return self.replica.upkeep.retention.may_start_at(base)
+
     # Leadership and members ------------------------------------------------------------------
 
     async def transfer_leadership(self, target: str | None, timeout_s: float) -> str:

@@ -90,9 +90,7 @@ class Replica:
         self.transfer = Transfer(site, leader)
         self.proposer = Proposer(site, self.transfer)
         self.reads = Reads(site, leader)
-        self.upkeep = Upkeep(
-            site, leader, self.proposer.propose, self._repaired, lambda: self.snapshots.is_installing
-        )
+        self.upkeep = Upkeep(site, leader, self._repaired, lambda: self.snapshots.is_installing)
         self.roster = Roster(site, leader, self.upkeep.confirmations)
         self.changes = MemberChanges(site, leader, self.transfer, self.proposer, self.roster.follow)
         self.applier = Applier(site, leader, self.upkeep.sealer.add, self.roster.applied)

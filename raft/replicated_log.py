@@ -62,6 +62,9 @@ class ReplicatedLog(Protocol):
         Raises NotLeader, Busy, NotConfirmed.
         """
 
+    def may_start_at(self, base: int) -> bool:
+        """May the leader propose now that the log starts with segment `base`? See upkeep/retention.py."""
+
     # Leadership and members
 
     async def transfer_leadership(self, target: str | None, timeout_s: float) -> str:

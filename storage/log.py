@@ -267,6 +267,16 @@ class Log(LogWriter):
 
     # Repair
 
+    @property
+    def reserve_bytes(self) -> int:
+        """The disk space that only urgent writes may use."""
+        return self._options.reserve_bytes
+
+    @property
+    def free_bytes(self) -> int:
+        """The free disk space beyond the reserve; negative within it."""
+        return self._directory.files.free_bytes(self._directory.path) - self._options.reserve_bytes
+
     def check_room(self, size: int) -> None:
         """Raise NoSpace if `size` more bytes would touch the reserve."""
         self._spare.check_room(size, urgent=False)

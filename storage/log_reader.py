@@ -68,7 +68,6 @@ class LogReader:
         self._fences = Fences(self.damage, self._is_sealed)
         self._sealed = SealedSegments(directory, identity, options.open_segments, self._fences)
         self._truncations = 0  # begun and ended: odd while one is under way
-        self.doomed = 0  # entries up to this one are to leave the log; a leader's cleaner says so
         archived = SegmentDirectory(directory.files, directory.path.parent / "archive")
         self.archive = Archive(archived, self._fences)
         self.archive.look()

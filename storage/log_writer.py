@@ -57,8 +57,6 @@ class LogWriter(LogReader):
         active = self._active
         if active.index.count == 0 or active.index.count >= self._options.segment_entries:
             return True
-        if active.base <= self.doomed <= active.last_index:
-            return True
         return active.needs(payload_bytes, 1) > self._options.segment_bytes
 
     def ensure_space(self, payload_bytes: int, rolls: bool, *, count: int = 1, urgent: bool = False) -> None:

@@ -432,12 +432,12 @@ class SealedView:
             topic_id, partition, _, _, next_offset, _, _, _ = self._entry(slot)
             yield (topic_id, partition), next_offset
 
-    def ends(self) -> Iterator[tuple[PartitionKey, int]]:
-        """Yield each partition with records here, and the offset after the last one."""
+    def ends(self) -> Iterator[tuple[PartitionKey, int, int]]:
+        """Yield each partition with records here, the offset after them, and their size. Raises Damaged."""
         for slot in range(self._count):
-            topic_id, partition, rows, _, next_offset, _, _, _ = self._entry(slot)
+            topic_id, partition, rows, _, next_offset, _, _, size = self._entry(slot)
             if rows:
-                yield (topic_id, partition), next_offset
+                yield (topic_id, partition), next_offset, size or self._ask(slot, Tables.body_bytes)
 
     def first_offset(self, topic_id: int, partition: int) -> int | None:
         """Return where the partition's part in this segment begins; None if it did not exist."""

@@ -18,9 +18,8 @@ from typing import Protocol, TypeAlias
 from quorumlog.proto.invariants import checked
 from quorumlog.storage.archive.archive import Archive
 from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.errors import NotHere
-from quorumlog.storage.segment import number_of
-from quorumlog.storage.view import ActiveView, BatchRow, PartitionKey, SealedView
+from quorumlog.storage.errors import Damaged, NotHere
+from quorumlog.storage.view import ActiveView, BatchRow, SealedView
 
 # Maps kept: enough for a bisection over very many segments and for some consumers far behind.
 OPEN_VIEWS = 64
@@ -125,19 +124,14 @@ class ViewSet:
         """The view of segment `base` has been replaced: a map would show the old one."""
         self._open.pop(base, None)
 
-    def ends_before(self, base: int) -> list[tuple[PartitionKey, int]]:
-        """Return each partition's next offset as of the segment `base`, ascending. Raises Damaged.
-
-        The segment before it is sealed.
-        """
-        bases = self._source.bases
-        number = number_of(bases, base)
-        assert number, f"nothing stands before {base}"
-        return list(self._source.open_view(bases[number - 1]).partitions())
+    def offset_at_segment(self, topic_id: int, partition: int, base: int) -> int:
+        """Return where a partition continues in the segments from `base` on. Raises Damaged."""
+        bases = self._bases()
+        return self._view(bases[bisect_left(bases, base)]).first_offset(topic_id, partition) or 0
 
     def earliest_offset(self, topic_id: int, partition: int) -> int:
         """Return the first offset whose bytes are kept here. Raises Damaged, NotHere."""
-        if self.is_archived(topic_id, partition, 0):
+        if self._archive_end(topic_id, partition):
             return 0  # what the archive lacks is gone everywhere
         return self.first_logged_offset(topic_id, partition)
 
@@ -204,8 +198,15 @@ class ViewSet:
 
     def is_archived(self, topic_id: int, partition: int, offset: int) -> bool:
         """Is the offset read from the archive, which may have left its record out?"""
+        return topic_id in self._source.archive.topics and offset < self._archive_end(topic_id, partition)
+
+    def _archive_end(self, topic_id: int, partition: int) -> int:
+        """Ask the log if the last archive file is damaged: newer records do not depend on that file."""
         archive = self._source.archive
-        return bool(archive.topics) and offset < archive.end(topic_id, partition)
+        try:
+            return archive.end(topic_id, partition)
+        except Damaged:
+            return self.offset_at_segment(topic_id, partition, archive.topics[topic_id].next_base)
 
     def segment_share(self, topic_id: int, partition: int, offset: int) -> tuple[int, int]:
         """Return the size of a partition's bodies in the segment with `offset`, and the offset behind them.

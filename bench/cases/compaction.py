@@ -19,7 +19,7 @@ from bench.result import Result
 from bench.run import Run
 from quorumlog.proto.batch import encode_columns
 from quorumlog.proto.child import python_child
-from quorumlog.storage.archive.order import Condensed, CondenseOrder
+from quorumlog.storage.archive.order import Condensed, CondenseOrder, outcome_from_json
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.segment_directory import SegmentDirectory
@@ -93,10 +93,11 @@ def _condense(group: Path, order: CondenseOrder, size: int) -> Sample:
     ) as process:
         assert process.stdin is not None
         assert process.stdout is not None
-        process.stdin.write(order.to_json() + "\n")
+        process.stdin.write(order.to_json() + "\n\n")
         process.stdin.flush()
-        made = Condensed.from_json(process.stdout.readline())
+        made = outcome_from_json(process.stdout.readline())
         elapsed = time.perf_counter() - began
+    assert isinstance(made, Condensed), made
     peak_mb = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
     for name in made.names:
         (group / "archive" / name).unlink()

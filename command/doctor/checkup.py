@@ -262,6 +262,7 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
         "it repairs itself from a peer; if the alarm stays, check the disk, and that its peers run",
     ),
     "REFUSED": ("failed", "add it to the cluster; or remove it, delete its data directory and add it again"),
+    "CLEANER_BLOCKED": ("failed", "old or redacted records stay on the disks until that cause is removed"),
     "KEY_MISSING": ("failed", "give it the encryption key that the cluster uses: see quorumlog key ls"),
     "KEY_NOT_SHARED": ("failed", "encryption begins when every member runs with the key: quorumlog key ls"),
     "OVERLOADED": (

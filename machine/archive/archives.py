@@ -13,9 +13,10 @@ from quorumlog.machine.result import Refused, TopicArchived
 from quorumlog.machine.topics import Topics, unknown_id
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
+from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 
 MAX_FILES: Final = 65_536  # of all topics: 20 bytes each in every state
+_LEVEL_3: Final = dict.fromkeys(("keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from"), 3)
 
 
 class Archives(Part):
@@ -27,23 +28,14 @@ class Archives(Part):
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]
         self.topics: dict[int, ArchivedTopic] = {}  # always this dictionary: storage reads it
+        self._file_count = 0  # of all topics, without those of undos
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
         return {
-            "archive_topic": Handler(self._check, self._archive, level=2),
+            "archive_topic": Handler(self._check, self._archive, level=2, field_levels=_LEVEL_3),
             "settle_archive": Handler(self._check_settling, self._settle, level=2),
         }
-
-    def is_logged(self, topic_id: int, base: int) -> bool:
-        """Are the topic's records in segment `base` read from there?"""
-        archived = self.topics.get(topic_id)
-        return archived is None or archived.next_base <= base
-
-    def is_needed(self, topic_id: int, base: int) -> bool:
-        """Does a topic need what segment `base` has of it, to read it or to undo a compaction?"""
-        archived = self.topics.get(topic_id)
-        return archived is None or archived.needed_base <= base
 
     @property
     def changed_at(self) -> int:
@@ -55,6 +47,12 @@ class Archives(Part):
         present = self.topics.get(topic_id)
         if present is not None:
             self.topics[topic_id] = present._replace(before=None)
+
+    def forget_deletes(self, topic_id: int, partition: int, end: int, raft_index: int) -> None:
+        """Readers that began before that entry may have missed that a key before offset `end` is gone."""
+        present = self.topics.get(topic_id, NOT_ARCHIVED)
+        gone = _highest(present.deletes_gone, [*[0] * partition, end])
+        self.topics[topic_id] = present._replace(deletes_gone=gone, deletes_since=raft_index)
 
     def may_archive(self, topic_id: int, replaces: int) -> bool:
         """Can a topic get archive files in place of those that entry `replaces` names?"""
@@ -70,7 +68,7 @@ class Archives(Part):
 
     def forget_topic(self, topic_id: int, context: Context) -> None:
         """See Part."""
-        self.topics.pop(topic_id, None)
+        self._file_count -= len(self.topics.pop(topic_id, NOT_ARCHIVED).files)
 
     def save(self) -> Saved:
         """See Part."""
@@ -83,6 +81,11 @@ class Archives(Part):
     def _adopt(self, topics: Mapping[int, ArchivedTopic]) -> None:
         self.topics.clear()
         self.topics.update(topics)
+        self._file_count = sum(len(each.files) for each in topics.values())
+
+    def _put(self, topic_id: int, archived: ArchivedTopic) -> None:
+        self._file_count += len(archived.files) - len(self.topics.get(topic_id, NOT_ARCHIVED).files)
+        self.topics[topic_id] = archived
 
     def _check(self, change: entry_pb2.ArchiveTopic, context: Context) -> ArchivedTopic | Refused | None:
         topic = self._topics.with_id(change.topic_id)
@@ -99,7 +102,7 @@ class Archives(Part):
             return Refused(Reason.BAD_REQUEST, f"next base: expected {expected}, got {change.next_base}")
         if len(change.files) != len(change.sizes):
             return Refused(Reason.BAD_REQUEST, f"{len(change.files)} files, {len(change.sizes)} sizes")
-        others = sum(len(each.files) for each in self.topics.values() if each is not present)
+        others = self._file_count - len((present or NOT_ARCHIVED).files)
         if others + len(change.files) > MAX_FILES:
             return Refused(Reason.BAD_REQUEST, f"the archives hold {others} of at most {MAX_FILES} files")
         return present
@@ -116,6 +119,8 @@ class Archives(Part):
             change.tombstones,
             redacted_through=change.redacted_through,
             archived_ms=context.time_ms,
+            dirty_bytes=change.dirty_bytes,
+            dirty_since_ms=change.dirty_since_ms,
         )
         if present is not None:
             archived = archived._replace(
@@ -124,10 +129,16 @@ class Archives(Part):
         if change.newest_only:
             self._topics.thinned(change.topic_id, context)
             archived = _with_tombstones(archived, present, change, context)
-            replaced = present or ArchivedTopic(1, (), (), 0)
+            replaced = present or NOT_ARCHIVED
             before = replaced.before or replaced._replace(archived_ms=context.time_ms)
             archived = archived._replace(before=before)
-        self.topics[change.topic_id] = archived
+        elif change.keeps_undo and present is not None:
+            archived = _moved(present, change)._replace(
+                raft_index=context.raft_index, archived_ms=context.time_ms
+            )
+            if present.before is not None and change.HasField("undo"):
+                archived = archived._replace(before=_moved(present.before, change.undo))
+        self._put(change.topic_id, archived)
         return TopicArchived(change.topic_id)
 
     def _check_settling(self, change: entry_pb2.SettleArchive, _context: Context) -> ArchivedTopic | Refused:
@@ -142,7 +153,7 @@ class Archives(Part):
         self, change: entry_pb2.SettleArchive, present: ArchivedTopic, context: Context
     ) -> TopicArchived:
         if change.undo and present.before is not None:
-            self.topics[change.topic_id] = present.before._replace(raft_index=context.raft_index)
+            self._put(change.topic_id, present.before._replace(raft_index=context.raft_index))
             topic = self._topics.with_id(change.topic_id)
             assert topic is not None, "it was checked"
             topic.settings = topic.settings._replace(cleanup=entry_pb2.CLEANUP_DELETE)
@@ -150,6 +161,22 @@ class Archives(Part):
         else:
             self.settle(change.topic_id)
         return TopicArchived(change.topic_id)
+
+
+def _moved(archived: ArchivedTopic, change: entry_pb2.ArchiveTopic | entry_pb2.UndoFiles) -> ArchivedTopic:
+    """Return the same records in other files."""
+    return archived._replace(
+        next_base=change.next_base,
+        files=tuple(change.files),
+        sizes=tuple(change.sizes),
+        redacted_through=change.redacted_through,
+        dirty_bytes=change.dirty_bytes,
+        dirty_since_ms=change.dirty_since_ms,
+    )
+
+
+def _highest(offsets: Iterable[int], others: Iterable[int]) -> tuple[int, ...]:
+    return tuple(map(max, zip_longest(offsets, others, fillvalue=0)))
 
 
 def _with_tombstones(
@@ -168,13 +195,15 @@ def _with_tombstones(
             alone_since_ms=present.alone_since_ms,
         )
     archived = archived._replace(
-        alone_before=change.next_base, alone_since=context.raft_index, alone_since_ms=context.time_ms
+        alone_before=change.young_from or change.next_base,
+        alone_since=context.raft_index,
+        alone_since_ms=context.time_ms,
     )
     if present is None or not any(change.deletes_gone):
         return archived
-    gone = zip_longest(present.deletes_gone, change.deletes_gone, fillvalue=0)
     return archived._replace(
-        deletes_gone=tuple(max(each) for each in gone), deletes_since=present.alone_since
+        deletes_gone=_highest(present.deletes_gone, change.deletes_gone),
+        deletes_since=max(present.deletes_since, present.alone_since),
     )
 
 
@@ -194,6 +223,8 @@ def _read(state: entry_pb2.ArchivedTopicState) -> ArchivedTopic:
         state.redacted_through,
         state.archived_ms,
         _read(state.before) if state.HasField("before") else None,
+        state.dirty_bytes,
+        state.dirty_since_ms,
     )
 
 

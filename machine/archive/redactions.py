@@ -4,6 +4,9 @@ A redacted record is hidden from the entry on that says so. Its bytes go when th
 entry, and the topic's archive files were made without it. Then the leader says that it is done, and nothing
 is left of it here.
 
+From feature level 3 on, redactions that arrive meanwhile do not delay the first ones: those become the
+`earlier` round, which is done on its own.
+
 A change of the encryption key uses the same steps to rewrite topics, with no record hidden.
 """
 
@@ -15,6 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from quorumlog.machine.archive.archives import Archives
 from quorumlog.machine.context import Context
+from quorumlog.machine.feature_level import FeatureLevel
 from quorumlog.machine.part import Handler, Part, Parts, Saved
 from quorumlog.machine.result import RecordsRedacted, Refused
 from quorumlog.machine.topics import Topic, Topics, unknown_id, unknown_partition
@@ -30,6 +34,17 @@ class Hidden(NamedTuple):
     raft_index: int  # of the last entry that added some
     offsets: Mapping[int, tuple[int, ...]]  # by partition, ascending
     changes_key: bool = False
+    earlier: Hidden | None = None  # the oldest round; the fields above include it
+
+    @property
+    def oldest(self) -> Hidden:
+        """The round that is done first."""
+        return self.earlier or self
+
+    @property
+    def key_index(self) -> int:
+        """Files from before this entry may have an older key; 0: no rewrite was asked for."""
+        return next((each.raft_index for each in (self.oldest, self) if each.changes_key), 0)
 
 
 _NOTHING: Final = Hidden(0, {})
@@ -38,7 +53,8 @@ _NOTHING: Final = Hidden(0, {})
 class Redactions(Part):
     """See the module.
 
-    - `topics`: those that have redacted records whose bytes may still be there.
+    - `topics`: those that have redacted records whose bytes may still be there; from level 3 on, also
+      after the topic was deleted.
     - `deleted_before`: topics were deleted by entries up to this one, the first of them at `deleted_ms`, and
       their bytes may still be in the log; 0: there are none.
     """
@@ -46,13 +62,14 @@ class Redactions(Part):
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]
         self._archives = parts[Archives]
+        self._level = parts[FeatureLevel]
         self.topics: dict[int, Hidden] = {}
         self.deleted_before = self.deleted_ms = 0
         self._log_start = 0
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
-        return {"redact": Handler(self._check, self._redact, level=2)}
+        return {"redact": Handler(self._check, self._redact, level=2, field_levels={"through": 3})}
 
     @property
     def count(self) -> int:
@@ -64,25 +81,21 @@ class Redactions(Part):
         topic = self.topics.get(topic_id)
         return () if topic is None else topic.offsets.get(partition, ())
 
-    def unclean(self) -> Iterable[int]:
-        """Return the topics whose archive files may still have redacted records."""
-        for topic_id, hidden in self.topics.items():
-            archived = self._archives.topics.get(topic_id)
-            if archived is not None and archived.redacted_through < hidden.raft_index:
-                yield topic_id
-
-    def is_done(self, topic_id: int) -> bool:
-        """Are the bytes of a topic's redacted records gone?"""
-        index = self.topics[topic_id].raft_index
+    def is_done(self, topic_id: int, index: int) -> bool:
+        """Are the bytes gone that entries up to `index` have redacted in a topic?"""
         archived = self._archives.topics.get(topic_id)
-        is_clean = archived is None or (archived.redacted_through >= index and archived.before is None)
-        return is_clean and self._log_start > index
+        if archived is None:
+            return self._log_start > index
+        undo = archived.before
+        is_undo_clean = undo is None or (self._level.level >= 3 and undo.redacted_through >= index)
+        return self._log_start > index and archived.redacted_through >= index and is_undo_clean
 
     def rewrite_all(self, context: Context) -> None:
         """Let the cleaner write all records so far again, and remove their present bytes."""
         for topic in self._topics:
-            present = self.topics.get(topic.topic_id, _NOTHING)
-            self.topics[topic.topic_id] = present._replace(raft_index=context.raft_index, changes_key=True)
+            hidden = self._next_round(topic.topic_id, context)
+            earlier = hidden.earlier and hidden.earlier._replace(changes_key=False)
+            self.topics[topic.topic_id] = hidden._replace(changes_key=True, earlier=earlier)
 
     def log_starts_at(self, base: int) -> None:
         """The segments before this one go."""
@@ -92,7 +105,8 @@ class Redactions(Part):
 
     def forget_topic(self, topic_id: int, context: Context) -> None:
         """See Part."""
-        self.topics.pop(topic_id, None)
+        if self._level.level < 3:
+            self.topics.pop(topic_id, None)
         self.deleted_before = context.raft_index
         self.deleted_ms = self.deleted_ms or context.time_ms
 
@@ -102,14 +116,7 @@ class Redactions(Part):
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
         """See Part."""
-        topics = {
-            each.topic_id: Hidden(
-                each.raft_index,
-                {part.partition: tuple(part.offsets) for part in each.partitions},
-                each.changes_key,
-            )
-            for each in snapshot.redactions
-        }
+        topics = {each.topic_id: _read(each) for each in snapshot.redactions}
         return partial(self._adopt, topics, snapshot)
 
     def _adopt(self, topics: dict[int, Hidden], snapshot: entry_pb2.StateSnapshot) -> None:
@@ -117,51 +124,84 @@ class Redactions(Part):
         self.deleted_before, self.deleted_ms = snapshot.deleted_before, snapshot.deleted_ms
         self._log_start = snapshot.log_start
 
-    def _check(self, change: entry_pb2.Redact, _context: Context) -> Topic | Refused:
+    def _next_round(self, topic_id: int, context: Context) -> Hidden:
+        present = self.topics.get(topic_id)
+        earlier = present.oldest if present is not None and self._level.level >= 3 else None
+        return (present or _NOTHING)._replace(raft_index=context.raft_index, earlier=earlier)
+
+    def _check(self, change: entry_pb2.Redact, _context: Context) -> Topic | Refused | None:
         topic = self._topics.with_id(change.topic_id)
+        if change.done:
+            return self._check_done(change) or topic
         if topic is None:
             return unknown_id(change.topic_id)
-        if change.done:
-            if change.topic_id in self.topics and self.is_done(change.topic_id):
-                return topic
-            return Refused(
-                Reason.BAD_REQUEST, f"{topic.name}: redacted records are still there, or there are none"
-            )
         if change.partition >= len(topic.partitions):
             return unknown_partition(topic, change.partition)
         archived = self._archives.topics.get(change.topic_id)
         if change.archived_at != (0 if archived is None else archived.raft_index):
             problem = f"{topic.name}: its files have changed, perhaps older records are back: try again"
             return Refused(Reason.BUSY, problem)
-        partition = topic.partitions[change.partition]
-        if not change.offsets or any(
-            not partition.start_offset <= offset < partition.next_offset for offset in change.offsets
-        ):
+        partition, is_level_3 = topic.partitions[change.partition], self._level.level >= 3
+        first = 0 if is_level_3 else partition.start_offset  # a trimmed record may still be on the disks
+        if not change.offsets or any(not first <= each < partition.next_offset for each in change.offsets):
             place = f"{topic.name}/{change.partition}"
-            expected = f"{partition.start_offset} to {partition.next_offset - 1}"
+            expected = f"{first} to {partition.next_offset - 1}"
             return Refused(
                 Reason.BAD_REQUEST, f"{place}: offsets: expected {expected}, got {[*change.offsets][:5]}"
             )
-        if self.count + len(change.offsets) > MAX_OFFSETS:
+        # From level 3 on, the values of one key may go beyond the limit.
+        if self.count + (1 if is_level_3 else len(change.offsets)) > MAX_OFFSETS:
             problem = (
                 f"{self.count} redacted records still wait to leave the disks, at most {MAX_OFFSETS} may"
             )
             return Refused(Reason.BAD_REQUEST, problem)
         return topic
 
-    def _redact(self, change: entry_pb2.Redact, topic: Topic, context: Context) -> RecordsRedacted:
+    def _check_done(self, change: entry_pb2.Redact) -> Refused | None:
+        hidden = self.topics.get(change.topic_id)
+        if hidden is not None:
+            index = change.through or hidden.raft_index
+            if index in (hidden.raft_index, hidden.oldest.raft_index) and self.is_done(
+                change.topic_id, index
+            ):
+                return None
+        problem = f"topic id {change.topic_id}: redacted records are still there, or there are none"
+        return Refused(Reason.BAD_REQUEST, problem)
+
+    def _redact(self, change: entry_pb2.Redact, topic: Topic | None, context: Context) -> RecordsRedacted:
         if change.done:
-            if self.topics.pop(topic.topic_id).changes_key:
+            if self._finish(change.topic_id, change.through).changes_key and topic is not None:
                 self._topics.thinned(topic.topic_id, context)  # backups must not reuse files of an older key
-            return RecordsRedacted(topic.topic_id)
-        present = self.topics.get(topic.topic_id, _NOTHING)
-        offsets = dict(present.offsets)
-        known = offsets.get(change.partition, ())
-        offsets[change.partition] = tuple(sorted({*known, *change.offsets}))
-        self.topics[topic.topic_id] = Hidden(context.raft_index, offsets, present.changes_key)
+            return RecordsRedacted(change.topic_id)
+        assert topic is not None, "it was checked"
+        hidden = self._next_round(topic.topic_id, context)
+        offsets = tuple(sorted({*hidden.offsets.get(change.partition, ()), *change.offsets}))
+        self.topics[topic.topic_id] = hidden._replace(offsets={**hidden.offsets, change.partition: offsets})
         self._topics.thinned(topic.topic_id, context)
         self._archives.settle(topic.topic_id)  # what a compaction has taken out has the same keys
+        if self._level.level >= 3 and topic.settings.is_compacted:  # as if a tombstone of the key had expired
+            end = max(change.offsets) + 1
+            self._archives.forget_deletes(topic.topic_id, change.partition, end, context.raft_index)
         return RecordsRedacted(topic.topic_id)
+
+    def _finish(self, topic_id: int, through: int) -> Hidden:
+        """Forget the round that is done, and return it."""
+        hidden = self.topics.pop(topic_id)
+        done = hidden.earlier
+        if done is None or through in (0, hidden.raft_index):
+            return hidden
+        left = {
+            partition: tuple(sorted({*offsets} - {*done.offsets.get(partition, ())}))
+            for partition, offsets in hidden.offsets.items()
+        }
+        self.topics[topic_id] = Hidden(hidden.raft_index, left, hidden.changes_key and not done.changes_key)
+        return done
+
+
+def _read(state: entry_pb2.RedactedTopic) -> Hidden:
+    offsets = {part.partition: tuple(part.offsets) for part in state.partitions}
+    earlier = _read(state.earlier) if state.HasField("earlier") else None
+    return Hidden(state.raft_index, offsets, state.changes_key, earlier)
 
 
 def _write(
@@ -172,9 +212,13 @@ def _write(
 ) -> Iterable[bytes]:
     snapshot.deleted_before, snapshot.deleted_ms = deleted_before, deleted_ms
     for topic_id, hidden in sorted(topics.items()):
-        state = snapshot.redactions.add(
-            topic_id=topic_id, raft_index=hidden.raft_index, changes_key=hidden.changes_key
-        )
-        for partition, offsets in sorted(hidden.offsets.items()):
-            state.partitions.add(partition=partition, offsets=offsets)
+        _fill(snapshot.redactions.add(topic_id=topic_id), hidden)
     return ()
+
+
+def _fill(state: entry_pb2.RedactedTopic, hidden: Hidden) -> None:
+    state.raft_index, state.changes_key = hidden.raft_index, hidden.changes_key
+    for partition, offsets in sorted(hidden.offsets.items()):
+        state.partitions.add(partition=partition, offsets=offsets)
+    if hidden.earlier is not None:
+        _fill(state.earlier, hidden.earlier)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from quorumlog.machine.result import OperationResult, Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -10,6 +11,19 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import command_fragment
 from quorumlog.raft.base.proposal import Committed, Proposal
+
+# These operations free disk space, so a full disk still takes them.
+_URGENT: Final = frozenset(
+    {
+        "archive_topic",
+        "configure_topic",
+        "delete_topic",
+        "move_log_start",
+        "move_starts",
+        "set_log_limit",
+        "settle_archive",
+    }
+)
 
 
 def proposal_of(
@@ -32,7 +46,8 @@ def proposal_of(
     if bodies and not raft_group.encryption.is_off:
         headers = [each.append.batch for each in command.operations if each.HasField("append")]
         bodies = tuple(raft_group.encryption.encrypt(*batch) for batch in zip(headers, bodies, strict=True))
-    return Proposal(command_fragment(command), bodies, solo, owner, level)
+    is_urgent = not bodies and any(each.WhichOneof("operation") in _URGENT for each in operations)
+    return Proposal(command_fragment(command), bodies, solo, owner, level, is_urgent=is_urgent)
 
 
 async def run_alone(

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
+from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
@@ -16,7 +17,6 @@ from quorumlog.node.service.appending.produce_stream import ProduceStreams
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import TransactService
 from quorumlog.node.service.call import BidirectionalMethod, ServerStreamMethod, UnaryMethod
-from quorumlog.node.service.cleaner.cleaner import Cleaner
 from quorumlog.node.service.cluster import ClusterService, StatusSource
 from quorumlog.node.service.diagnosis import DiagnosisService
 from quorumlog.node.service.fetch import FetchService

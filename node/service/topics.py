@@ -16,8 +16,8 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.raft_group.session import RAFT_GROUP, raft_index_after, token_at
 from quorumlog.node.service.call import Call, deadline_of, parse
-from quorumlog.node.service.cleaner.dead_bytes import dead_bytes
-from quorumlog.node.service.cleaner.keys import same_key_before
+from quorumlog.node.service.dead_bytes import dead_bytes
+from quorumlog.node.service.redaction import offsets_to_redact
 from quorumlog.node.service.rights import require_changeable, require_topic
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
@@ -28,6 +28,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 
 _T = TypeVar("_T")
+_AUDITED_OFFSETS = 1_000  # a key may have a million values
 
 
 class TopicService:
@@ -126,9 +127,10 @@ class TopicService:
                 place = self._reader.place(request.name, each.partition)
                 archived = self._machine.archives.topics.get(topic.topic_id)
                 archived_at = archived.raft_index if archived is not None else 0
-                offsets = await same_key_before(self._reader, place, each.offset)
+                offsets = await offsets_to_redact(self._reader, place, each.offset)
                 who = str(call.caller.identity or "")
-                audit("redact", caller=who, topic=topic.name, partition=each.partition, offsets=offsets)
+                newest = offsets[-_AUDITED_OFFSETS:]
+                audit("redact", caller=who, topic=topic.name, partition=each.partition, offsets=newest)
                 redact = entry_pb2.Redact(
                     topic_id=topic.topic_id,
                     partition=each.partition,

@@ -27,6 +27,7 @@ class Alarm(enum.StrEnum):
     DISK_STALLED = "DISK_STALLED"  # a sync of the log does not return
     OVERLOADED = "OVERLOADED"  # messages between the nodes are so late that election timeouts are longer
     LOOP_BLOCKED = "LOOP_BLOCKED"  # the event loop stood still: see shell/loop_watch.py
+    CLEANER_BLOCKED = "CLEANER_BLOCKED"  # the leader cannot delete what it should; the cause follows
     KEY_MISSING = "KEY_MISSING"  # the node lacks the key that encrypts new records
     KEY_NOT_SHARED = "KEY_NOT_SHARED"  # encryption cannot begin: a member may lack the leader's first key
 
@@ -53,10 +54,20 @@ class Alarms:
         self.has_room()
         return True
 
-    def ensure_urgent_space(self, *, rolls: bool) -> bool:
-        """Is there room for an entry without payload, the reserve included?"""
+    def ensure_follower_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
+        """As `ensure_space`, with half of the reserve.
+
+        Equal disks then fill up at the leader first, and its urgent entries still reach a majority.
+        """
+        if self.ensure_space(payload_size, count, rolls=rolls):
+            return True
+        fits = self._log.free_bytes - payload_size >= -self._log.reserve_bytes // 2
+        return fits and self.ensure_urgent_space(payload_size, count, rolls=rolls)
+
+    def ensure_urgent_space(self, payload_size: int = 0, count: int = 1, *, rolls: bool) -> bool:
+        """Is there room for `count` more entries, the reserve included?"""
         try:
-            self._log.ensure_space(0, rolls, urgent=True)
+            self._log.ensure_space(payload_size, rolls, count=count, urgent=True)
         except NoSpace as error:
             self.disk_full(error)
             return False

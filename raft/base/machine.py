@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.sealable import Sealable
-from quorumlog.storage.view import SealedView
 
 
 class Machine(Protocol):
@@ -58,24 +57,8 @@ class Machine(Protocol):
     def log_start(self) -> int:
         """Base of the first segment that retention keeps, by agreement; 0: all. Part of the state."""
 
-    def move_log_start(self, base: int) -> bytes:
-        """Return the command (entry.command_fragment) that moves the start to the segment `base`.
-
-        Called on the leader, for a segment whose predecessor is sealed. Raises Damaged.
-        """
-
-    def can_be_read(self, view: SealedView) -> bool:
-        """Can any record of a sealed segment still be read? Called on the leader."""
-
-    def may_expire(self, view: SealedView) -> bool:
-        """May limits of the whole log take a sealed segment? Called on the leader."""
-
-    def may_archive(self, topic_id: int, replaces: int) -> bool:
-        """Can an entry still name an archive file that was made in place of those of entry `replaces`?"""
-
-    @property
-    def log_limits(self) -> Mapping[int, int]:
-        """What counts in place of a node's RetentionLimits, by entry_pb2.LogLimit. Never changed in place."""
+    def may_archive(self, origin: tuple[int, int]) -> bool:
+        """Can an entry still name an archive file whose header has that origin?"""
 
     @property
     def membership(self) -> bytes:

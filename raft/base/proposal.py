@@ -16,6 +16,8 @@ class Proposal:
     solo: bool = False  # alone in its entry: a topic's id is the raft index of its entry
     owner: str = ""  # owners take turns; the cluster's own commands have none, and go first
     feature_level: int = 1  # that the log needs for it
+    rolls: bool = False  # its entry starts a segment
+    is_urgent: bool = False  # it leads to free space, so it may use the reserve of a full disk
 
     @property
     def size(self) -> int:

@@ -28,6 +28,7 @@ class Draft:
 
     kind: int
     parts: tuple[Buffer, ...]
+    rolls: bool = False  # it starts a segment, even if the active one has room
 
 
 class Journal:
@@ -157,7 +158,7 @@ class Journal:
         else:
             draft = Draft(layout.KIND_NO_OP, ()) if command == ENGINE_NO_OP else command
             assert isinstance(draft, Draft), f"entry {idx}: the engine appends {type(command)}"
-            rolls = self.next_rolls(sum(map(len, draft.parts)))
+            rolls = draft.rolls or self.next_rolls(sum(map(len, draft.parts)))
             flags = layout.STARTS_SEGMENT if rolls else 0
             frame = Frame.build(idx, term, draft.kind, draft.parts, flags, self._last_chain)
             self.write([frame])

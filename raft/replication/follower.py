@@ -81,7 +81,7 @@ class Follower:
             self._journal.truncate_from(verdict.truncate_from, self._engine.commit_index)
         rolls = any(frame.starts_segment for frame in verdict.frames)
         size = total_size(verdict.frames)
-        if verdict.frames and not self._alarms.ensure_space(size, len(verdict.frames), rolls=rolls):
+        if verdict.frames and not self._alarms.ensure_follower_space(size, len(verdict.frames), rolls=rolls):
             self.hear_leader(peer_id, term)
             self._reply(peer_id, AppendReply.NO_SPACE, 0, message.round)
             return

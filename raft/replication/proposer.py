@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.entry import entry_parts
 from quorumlog.raft.base.errors import NoSpace, Stopping, Unsupported
 from quorumlog.raft.base.histogram import Histogram
@@ -65,27 +64,33 @@ class Proposer:
             level = self._machine.feature_level or self._peers.common_feature_level
             if not (group := _refuse_above(level, group)):
                 continue
-            parts = self._entry_of(group, level)
-            size = sum(map(len, parts))
-            if not self._alarms.ensure_space(size, 1, rolls=self._journal.next_rolls(size)):
-                for pending in group:
-                    pending.resolve(NoSpace("the leader's disk is full"))
-                continue  # nothing else would wake for those behind it
+            draft = self._draft_of(group, level)
+            if not self._has_room(draft, self._alarms.ensure_space):
+                group = _refuse_for_space(group, keeps_urgent=True)
+                draft = self._draft_of(group, level)
+                if not group or not self._has_room(draft, self._alarms.ensure_urgent_space):
+                    _refuse_for_space(group, keeps_urgent=False)
+                    continue  # nothing else would wake for those behind it
             index = self._journal.last_index + 1
             term = self._engine.term
             policy = self._durability.policy
             proposals.proposed(index, term, group, policy)
             self._stages.appended(index, group[0].queued_at)
             landed = partial(self._landed, index, term, self._clock())
-            self._engine.append(Draft(layout.KIND_COMMANDS, parts), landed)
+            self._engine.append(draft, landed)
             assert self._journal.last_index == index
 
-    def _entry_of(self, group: Sequence[PendingProposal], level: int) -> tuple[Buffer, ...]:
+    def _has_room(self, draft: Draft, ensure: Callable[..., bool]) -> bool:
+        size = sum(map(len, draft.parts))
+        return ensure(size, 1, rolls=draft.rolls or self._journal.next_rolls(size))
+
+    def _draft_of(self, group: Sequence[PendingProposal], level: int) -> Draft:
         # The clock may have been set back, or be behind an earlier leader's: the time of entries never falls.
         self._entry_time_ms = max(self._wall_clock_ms(), self._machine.time_ms, self._entry_time_ms)
         fragments = [pending.proposal.fragment for pending in group]
         bodies = [body for pending in group for body in pending.proposal.bodies]
-        return tuple(entry_parts(self._entry_time_ms, level, fragments, bodies))
+        parts = tuple(entry_parts(self._entry_time_ms, level, fragments, bodies))
+        return Draft(layout.KIND_COMMANDS, parts, any(pending.proposal.rolls for pending in group))
 
     def _landed(
         self, index: int, term: int, began: float, results: Sequence[object] | None, reason: int
@@ -98,6 +103,17 @@ class Proposer:
             self.proposals.committed(index, term, results, self._durability.policy, times)
         else:
             self.proposals.dropped(index, term)
+
+
+def _refuse_for_space(group: Sequence[PendingProposal], *, keeps_urgent: bool) -> list[PendingProposal]:
+    """Refuse proposals because the disk is full; return the others."""
+    kept = []
+    for pending in group:
+        if keeps_urgent and pending.proposal.is_urgent:
+            kept.append(pending)
+        else:
+            pending.resolve(NoSpace("the leader's disk is full"))
+    return kept
 
 
 def _refuse_above(level: int, group: Sequence[PendingProposal]) -> list[PendingProposal]:

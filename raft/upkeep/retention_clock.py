@@ -1,4 +1,9 @@
-"""RetentionClock: the time that decides what is old enough to go."""
+"""RetentionClock: the time that decides what is old enough to go.
+
+A record's age counts from the time in its entry, which is its leader's clock and never falls. So a clock that
+was ahead makes records go later, by as much. A clock that jumps ahead after they were written could make them
+go early: this clock does not follow a jump but walks towards it, and never goes ahead of most voters.
+"""
 
 from __future__ import annotations
 

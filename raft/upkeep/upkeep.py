@@ -18,7 +18,7 @@ from quorumlog.raft.upkeep.copying.file_spreader import FileSpreader
 from quorumlog.raft.upkeep.copying.repairer import Repairer
 from quorumlog.raft.upkeep.copying.segment_server import SegmentServer
 from quorumlog.raft.upkeep.directory_watch import DirectoryWatch
-from quorumlog.raft.upkeep.retention import Propose, Retention
+from quorumlog.raft.upkeep.retention import Retention
 from quorumlog.raft.upkeep.scrubber import Scrubber
 from quorumlog.raft.upkeep.sealer import Sealer
 
@@ -30,14 +30,13 @@ class Upkeep:
         self,
         site: Site,
         leader: Leader,
-        propose: Propose,
         repaired: Callable[[], None],
         is_installing: Callable[[], bool],
     ) -> None:
         """`repaired`: a damaged file is whole again. `is_installing`: is the whole log being replaced?"""
         self.confirmations = Confirmations(site.config.directory_id)
         self.exchange = ConfirmationExchange(site, leader, self.confirmations)
-        self.retention = Retention(site, leader, propose)
+        self.retention = Retention(site, leader)
         self.sealer = Sealer(site)
         self.scrubber = Scrubber(site)
         self.repairer = Repairer(site, repaired)

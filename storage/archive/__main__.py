@@ -1,65 +1,45 @@
 """The process that condenses: python -m quorumlog.storage.archive GROUP BYTES_PER_S.
 
-It reads an order from its input, and writes what came of it to its output. When the input ends, so does the
-process: no one waits for the result any more.
+It reads orders from its input, one on each line up to an empty one, and writes a line with each outcome to
+its output. When the input ends, so does the process: no one waits for the result any more.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 import time
-from dataclasses import replace
 from pathlib import Path
 from threading import Thread
 from typing import Final
 
-from quorumlog.storage.archive.condense import Condenser
-from quorumlog.storage.archive.order import EXIT_DAMAGED, CondenseOrder
+from quorumlog.storage.archive.condense import condense_all
+from quorumlog.storage.archive.order import CondenseOrder, outcome_to_json
+from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.archive.writer import mark_of
-from quorumlog.storage.errors import Damaged, NoSpace, StorageError
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.segment_directory import SegmentDirectory
 
 NICE: Final = 10
-LEAST_FREE_BYTES: Final = 128 << 20  # that stay free for new records
 _PAUSE_S: Final = 0.05  # shorter ones add up first
 
 
-def main() -> int:
-    """Carry out one order."""
+def main() -> None:
+    """Carry out the orders."""
     group, bytes_per_s = Path(sys.argv[1]), int(sys.argv[2])
     os.nice(NICE)
-    order = CondenseOrder.from_json(sys.stdin.readline())
+    orders = [CondenseOrder.from_json(line) for line in iter(lambda: sys.stdin.readline().strip(), "")]
     Thread(target=_end_with_input, daemon=True).start()
-    files = OsFiles()
-    log, archive = (SegmentDirectory(files, group / name) for name in ("log", "archive"))
-    condenser = Condenser(order, log, archive, mark=mark_of(os.getpid()))
-    try:
-        began, done = time.monotonic(), 0
-        for size in condenser.steps():
-            check_room(archive.path)
-            done += size
-            ahead_s = done / bytes_per_s - (time.monotonic() - began)
-            if ahead_s > _PAUSE_S:
-                time.sleep(ahead_s)
-    except Damaged as damage:
-        print(json.dumps([damage.file, damage.position, damage.entry, damage.reason]), flush=True)
-        return EXIT_DAMAGED
-    except (StorageError, OSError) as error:
-        print(f"{type(error).__name__}: {error}", file=sys.stderr)
-        return 1
-    assert condenser.condensed is not None
-    print(replace(condenser.condensed, read_bytes=done).to_json(), flush=True)
-    return 0
-
-
-def check_room(directory: Path) -> None:
-    """Raise NoSpace if the log itself may soon need the room."""
-    disk = os.statvfs(directory)
-    if disk.f_bavail * disk.f_frsize < LEAST_FREE_BYTES:
-        raise NoSpace(f"less than {LEAST_FREE_BYTES >> 20} MiB are free: new records need them")
+    opened = OpenFiles(*(SegmentDirectory(OsFiles(), group / name) for name in ("log", "archive")))
+    began, done = time.monotonic(), 0
+    for step in condense_all(orders, opened, mark_of(os.getpid())):
+        if not isinstance(step, int):
+            print(outcome_to_json(step), flush=True)
+            continue
+        done += step
+        ahead_s = done / bytes_per_s - (time.monotonic() - began)
+        if ahead_s > _PAUSE_S:
+            time.sleep(ahead_s)
 
 
 def _end_with_input() -> None:
@@ -68,4 +48,4 @@ def _end_with_input() -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

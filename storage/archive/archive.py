@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import OrderedDict
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.archive.order import Condensed
+from quorumlog.storage.archive.order import Condensed, CondenseOrder, Outcome
 from quorumlog.storage.archive.writer import name_files
 from quorumlog.storage.check import PIECE_BYTES, FileCheck, Source, Steps
 from quorumlog.storage.copy import Copy
@@ -33,9 +34,9 @@ def archive_file(sum_: int) -> SealedFile:
 class Differences(NamedTuple):
     """The files that are here, beside those that all nodes have agreed upon."""
 
-    topics: Mapping[int, ArchivedTopic]  # that were compared
     lacking: Set[int]  # they have not arrived yet
     unlisted: Set[int]  # they are here, and no topic names them
+    named_index: int  # of the newest entry that names files; 0: there is none
 
 
 class Archive:
@@ -53,6 +54,7 @@ class Archive:
         self._fences = fences
         self._here: set[int] = set()
         self._differences: Differences | None = None  # None: the files here have changed since
+        self._compared: Mapping[int, ArchivedTopic] = {}  # `topics`, as `_differences` knows them
         self._open: OrderedDict[int, BatchFile] = OrderedDict()
 
     def look(self) -> None:
@@ -89,7 +91,7 @@ class Archive:
         `max_bytes` limits the bodies together, but at least one batch is returned. Raises NotHere, Damaged.
         """
         files = self.topics[topic_id].files
-        first = bisect_right(files, offset, key=lambda file: self._end_in(file, topic_id, partition))
+        first = self._number_at(topic_id, partition, offset)
         for file in map(self.open, files[first:]):
             begins = file.view.first_offset(topic_id, partition) or 0
             rows = file.view.rows(topic_id, partition, max(offset, begins), max_bytes, max_rows)
@@ -100,8 +102,7 @@ class Archive:
     def share(self, topic_id: int, partition: int, offset: int) -> tuple[int, int]:
         """Return the size of a partition's bodies in the file with `offset`, and the offset behind them."""
         files = self.topics[topic_id].files
-        number = bisect_right(files, offset, key=lambda file: self._end_in(file, topic_id, partition))
-        view = self.open(files[number]).view
+        view = self.open(files[self._number_at(topic_id, partition, offset)]).view
         return view.body_bytes(topic_id, partition), view.next_offset(topic_id, partition) or 0
 
     def row_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> BatchRow | None:
@@ -138,6 +139,20 @@ class Archive:
             self._open.popitem(last=False)
         return file
 
+    def _number_at(self, topic_id: int, partition: int, offset: int) -> int:
+        """Return the number of the first file that reaches beyond `offset`. Raises NotHere, Damaged."""
+        files = self.topics[topic_id].files
+        with suppress(Damaged):
+            return bisect_right(files, offset, key=lambda file: self._end_in(file, topic_id, partition))
+        first = 0  # the intact files tell whether a damaged one matters
+        for number, file in enumerate(files):
+            with suppress(Damaged):
+                view = self.open(file).view
+                if (view.next_offset(topic_id, partition) or 0) > offset:
+                    return number if (view.first_offset(topic_id, partition) or 0) <= offset else first
+                first = number + 1
+        return first
+
     def _end_in(self, file: int, topic_id: int, partition: int) -> int:
         return self.open(file).view.next_offset(topic_id, partition) or 0
 
@@ -152,10 +167,11 @@ class Archive:
     def differences(self) -> Differences:
         """Files that are lacking here, or of no use. It looks at all files only after a change."""
         found = self._differences
-        if found is None or found.topics != self.topics:
+        if found is None or self._compared != self.topics:
             listed = {file for topic in self.topics.values() for file in topic.all_files}
-            found = Differences(dict(self.topics), listed - self._here, self._here - listed)
-            self._differences = found
+            named_index = max((topic.raft_index for topic in self.topics.values()), default=0)
+            found = self._differences = Differences(listed - self._here, self._here - listed, named_index)
+            self._compared = dict(self.topics)
         return found
 
     @property
@@ -172,6 +188,14 @@ class Archive:
         name_files(self.directory, condensed.names, condensed.files)
         for file in condensed.files:
             self.found(file)
+
+    def take_in_all(self, orders: Sequence[CondenseOrder], outcomes: Sequence[Outcome]) -> None:
+        """Take in the files of the topics whose orders have all succeeded. Raises OSError."""
+        pairs = list(zip(orders, outcomes, strict=True))
+        failed = {order.topic_id for order, outcome in pairs if not isinstance(outcome, Condensed)}
+        for order, outcome in pairs:
+            if isinstance(outcome, Condensed) and order.topic_id not in failed:
+                self.take_in(outcome)
 
     def found(self, sum_: int) -> None:
         """A file has got its name."""

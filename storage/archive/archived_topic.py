@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 
 class ArchivedTopic(NamedTuple):
@@ -24,6 +24,9 @@ class ArchivedTopic(NamedTuple):
     redacted_through: int = 0  # nothing is in the files that entries up to this one redacted
     archived_ms: int = 0  # when that was; of `before`: when it was replaced
     before: ArchivedTopic | None = None  # what a compaction has replaced, as long as that can be undone
+    # Records that were moved into the files after the last compaction: their size, and first append time.
+    dirty_bytes: int = 0
+    dirty_since_ms: int = 0
 
     @property
     def all_files(self) -> tuple[int, ...]:
@@ -35,11 +38,6 @@ class ArchivedTopic(NamedTuple):
         """The bytes of each of them."""
         return self.sizes if self.before is None else (*self.sizes, *self.before.sizes)
 
-    @property
-    def needed_base(self) -> int:
-        """Segments from this one on are needed for the topic."""
-        return self.next_base if self.before is None else self.before.next_base
-
     def is_deletion_gone(self, partition: int, offset: int) -> bool:
         """Was a tombstone left out that stood at `offset` or later?"""
         return partition < len(self.deletes_gone) and offset < self.deletes_gone[partition]
@@ -48,3 +46,6 @@ class ArchivedTopic(NamedTuple):
     def size_bytes(self) -> int:
         """Bytes of all files."""
         return sum(self.sizes)
+
+
+NOT_ARCHIVED: Final = ArchivedTopic(1, (), (), 0)

@@ -7,7 +7,7 @@ follows a part, a different one each time.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence, Set
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
@@ -65,28 +65,34 @@ class Comparison:
             found: Batch | None = None
             if product is not None and product[0].base_offset == row.base_offset:
                 found, product = product, next(products, None)
-            self._check(row, body, found, within(row, self._redacted.get(partition, ())))
+            self._check(row, body, found, set(within(row, self._redacted.get(partition, ()))), first)
             yield len(body)
         if product is not None:
             raise Differs(f"partition {partition}: nothing is known of the batch at {product[0].base_offset}")
 
-    def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Sequence[int]) -> None:
+    def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int], first: int) -> None:
+        """`first`: the records before this offset were trimmed."""
         is_same = found is not None and (found[0].count, found[0].body_crc) == (row.count, row.body_crc)
-        if is_same and not self._order.newest_only and not redacted:
+        is_compacted = self._order.compacts(row)
+        if not is_compacted and ((is_same and not redacted) or (found is None and len(redacted) == row.span)):
             return
         columns = decode_checked_batch(row.header(), body)
         there = range(row.count) if is_same else _positions(row, columns, found)
         if any(row.base_offset + columns.offset_deltas[position] in redacted for position in there):
             raise Differs(f"a redacted record of the batch at {row.base_offset} is still there")
-        if self._order.newest_only:
-            self._follow(row, columns, there, redacted)
+        unwanted = {*redacted, *range(row.base_offset, first)}
+        if is_compacted:
+            self._follow(row, columns, there, unwanted)
             if len(self._newest) > 2 * KEYS:  # the count of the result says nothing about deleted keys
                 self._follow_fewer()
-        elif len(there) + len(redacted) < row.count:
+        elif any(
+            position not in there and row.base_offset + delta not in unwanted
+            for position, delta in enumerate(columns.offset_deltas)
+        ):
             raise Differs(f"records of the batch at {row.base_offset} are missing")
 
     def _follow(
-        self, row: BatchRow, columns: BatchColumns, there: Collection[int], redacted: Sequence[int]
+        self, row: BatchRow, columns: BatchColumns, there: Collection[int], unwanted: Set[int]
     ) -> None:
         """Note the newest record of each key; of those before it nothing may be left."""
         tombstones_go = row.raft_index < self._order.tombstones_before
@@ -99,13 +105,13 @@ class Comparison:
             is_there = position in there
             offset = row.base_offset + columns.offset_deltas[position]
             if key is None:
-                if not is_there and offset not in redacted:
+                if not is_there and offset not in unwanted:
                     raise Differs(f"the record at {offset} has no key, and is missing")
                 continue
             before = self._newest.get(key)
             if before is not None and before.is_there:
                 raise Differs(f"the record at {before.offset} has a later one of its key, at {offset}")
-            may_go = offset in redacted or (tombstones_go and columns.values[position] is None)
+            may_go = offset in unwanted or (tombstones_go and columns.values[position] is None)
             self._newest[key] = _Newest(offset, is_there, may_go)
 
     def _follow_fewer(self) -> None:

@@ -7,53 +7,81 @@ same offsets, and says which of them it has. In the end the result is compared w
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
-from functools import partial
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
 
-from quorumlog.proto.batch import decode_checked_batch
+from quorumlog.proto.batch import BatchError, decode_checked_batch
+from quorumlog.proto.extras import MissingExtra
 from quorumlog.storage.archive.comparison import Comparison
 from quorumlog.storage.archive.newest import NewestRecords
-from quorumlog.storage.archive.order import Condensed, CondenseOrder
-from quorumlog.storage.archive.source import TopicSource
+from quorumlog.storage.archive.order import Condensed, CondenseOrder, CondensingFailed, Outcome
+from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.archive.thinning import thinned, without
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
+from quorumlog.storage.errors import Damaged, NoSpace, StorageError
 from quorumlog.storage.keyring import Keyring
-from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.view import BatchRow
+
+_LOOK_BYTES = 1 << 20  # between two looks at the free space
+
+
+def condense_all(
+    orders: Sequence[CondenseOrder], opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
+) -> Iterator[int | Outcome]:
+    """Carry out orders one by one. Yield how many bytes were read, and after each order its outcome."""
+    archive = opened.archive
+    for number, order in enumerate(orders):
+        try:
+            condenser = Condenser(order, opened, f"{number}-{mark}", file_bytes)
+            done = looked = 0
+            for size in condenser.steps():
+                if done >= looked:
+                    looked = done + _LOOK_BYTES
+                    if archive.files.free_bytes(archive.path) < order.keep_free_bytes:
+                        raise NoSpace(f"less than {order.keep_free_bytes >> 20} MiB of the disk are free")
+                done += size
+                yield size
+        except Damaged as damage:
+            yield damage
+        except (BatchError, MissingExtra) as error:
+            yield CondensingFailed(f"a batch cannot be decoded: {error}")
+        except (StorageError, OSError) as error:
+            yield CondensingFailed(str(error))
+        else:
+            assert condenser.condensed is not None
+            yield replace(condenser.condensed, read_bytes=done)
 
 
 class Condenser:
     """Carries out one order. Iterate over `steps`; then `condensed` is there."""
 
     def __init__(
-        self,
-        order: CondenseOrder,
-        log: SegmentDirectory,
-        archive: SegmentDirectory,
-        mark: str,
-        file_bytes: int = FILE_BYTES,
+        self, order: CondenseOrder, opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
     ) -> None:
         """`mark`: see ArchiveWriter."""
         self.condensed: Condensed | None = None
         self._order = order
+        self._opened = opened
         self._redacted = order.redacted_offsets()
         self._keyring = Keyring.from_text(order.keys)
-        self._source = TopicSource(log, archive, order.files, order.segments, keyring=self._keyring)
-        self._read_back = partial(TopicSource, log, archive, segments=(), keyring=self._keyring)
-        self._writer = ArchiveWriter(archive, order, mark, file_bytes)
-        self._newest = NewestRecords(archive.path)
+        self._source = TopicSource(opened, order.files, order.segments, self._keyring)
+        self._writer = ArchiveWriter(opened.archive, order, mark, file_bytes)
+        self._newest = NewestRecords(opened.archive.path)
         self._records = 0
         self._deletes_gone = [0] * len(order.extents)
+        self._young_bytes = 0
+        self._first_young: BatchRow | None = None
 
     def steps(self) -> Iterator[int]:
         """Do the work, and yield how many bytes were read.
 
-        Raises Damaged, Differs, KeyMissing, NotAuthentic, OSError, SyncFailed.
+        Raises Damaged, Differs, BatchError, KeyMissing, NotAuthentic, OSError, SyncFailed.
         """
         if self._order.newest_only:
             yield from self._find_newest()
         yield from self._write()
-        writer = self._writer
+        writer, young = self._writer, self._first_young
         writer.finish()
         condensed = Condensed(
             tuple(writer.names),
@@ -62,9 +90,12 @@ class Condenser:
             self._records,
             self._newest.tombstones,
             tuple(self._deletes_gone),
+            young_bytes=self._young_bytes,
+            young_since_ms=young.append_time_ms if young else 0,
+            young_from=young.raft_index if young else 0,
         )
-        names = dict(zip(condensed.files, condensed.names, strict=True))
-        product = self._read_back(files=condensed.files, names=names)
+        self._opened.names.update(zip(condensed.files, condensed.names, strict=True))
+        product = TopicSource(self._opened, condensed.files, (), self._keyring)
         yield from Comparison(self._order, self._source, condensed, product).steps()
         self.condensed = condensed
 
@@ -76,24 +107,32 @@ class Condenser:
     def _find_newest(self) -> Iterator[int]:
         newest = self._newest
         for partition, row, body in self._batches():
-            columns = decode_checked_batch(row.header(), body)
-            tombstones_go = row.raft_index < self._order.tombstones_before
-            newest.add(partition, columns, tombstones_go=tombstones_go)
+            if self._order.compacts(row):
+                columns = decode_checked_batch(row.header(), body)
+                tombstones_go = row.raft_index < self._order.tombstones_before
+                newest.add(partition, columns, tombstones_go=tombstones_go)
             yield len(body)
         newest.finish()
 
-    def _write(self) -> Generator[int, None, None]:
+    def _write(self) -> Iterator[int]:
         last_gone = self._newest.last_gone
-        number = 0  # of the next record
+        number = 0  # of the next record that is compacted
         for partition, row, body in self._batches():
             size, kept = len(body), list(range(row.count))
-            if self._order.newest_only:
+            if self._order.compacts(row):
                 kept = self._newest.kept(number, row.count)
                 if number <= last_gone.get(partition, -1) < number + row.count:
                     self._note_gone(partition, row, body, last_gone[partition] - number)
                 number += row.count
+            elif self._order.newest_only:
+                self._young_bytes += size
+                self._first_young = min(self._first_young or row, row)  # rows compare by their raft index
             if partition in self._redacted:
                 kept = without(row, body, self._redacted[partition], kept)
+            first = self._order.extents[partition][0]
+            if kept and row.base_offset < first:
+                with suppress(BatchError, MissingExtra):  # trimmed records must not block a move
+                    kept = without(row, body, range(row.base_offset, first), kept)
             row, body = thinned(row, body, kept)
             if row.count:
                 self._records += row.count

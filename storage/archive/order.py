@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict, dataclass, field
-from typing import Any, Final
+from typing import Any, TypeAlias
 
-EXIT_DAMAGED: Final = 3  # of the process: in place of a result it prints the arguments of Damaged, as JSON
+from quorumlog.storage.errors import Damaged, StorageError
+from quorumlog.storage.view import BatchRow
+
+
+class CondensingFailed(StorageError):
+    """An order was not carried out; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +29,12 @@ class CondenseOrder:
     redacted: tuple[tuple[int, int], ...] = ()  # partition and offset of records that go
     keys: str = field(default="", repr=False)  # secret: see Keyring.to_text
     key_id: int = 0  # of the key that encrypts the result; 0: it is plain
+    young_after_ms: int = 0  # batches appended later are not compacted; 0: all are
+    keep_free_bytes: int = 0  # the order fails when the disk has less
+
+    def compacts(self, row: BatchRow) -> bool:
+        """Does the batch take part in a compaction? Otherwise it neither loses nor replaces records."""
+        return self.newest_only and not 0 < self.young_after_ms < row.append_time_ms
 
     def redacted_offsets(self) -> dict[int, list[int]]:
         """Return the offsets of the redacted records, ascending, by partition."""
@@ -56,15 +67,28 @@ class Condensed:
     tombstones: int
     deletes_gone: tuple[int, ...]  # by partition: offset after the last tombstone that was left out; 0: none
     read_bytes: int = 0  # in all, to compare the result, too
+    # The batches that were too young for a compaction: their size, first append time and first raft index.
+    young_bytes: int = 0
+    young_since_ms: int = 0
+    young_from: int = 0
 
-    def to_json(self) -> str:
-        """Return it as text."""
-        return json.dumps(asdict(self))
 
-    @classmethod
-    def from_json(cls, text: str) -> Condensed:
-        """Read what `to_json` has written."""
-        return cls(**_read(text))
+Outcome: TypeAlias = Condensed | Damaged | CondensingFailed
+
+
+def outcome_to_json(outcome: Outcome) -> str:
+    """Return it as one line of text."""
+    if isinstance(outcome, Damaged):
+        return json.dumps({"damaged": [outcome.file, outcome.position, outcome.entry, outcome.reason]})
+    return json.dumps(asdict(outcome) if isinstance(outcome, Condensed) else {"failed": str(outcome)})
+
+
+def outcome_from_json(text: str) -> Outcome:
+    """Read what `outcome_to_json` has written."""
+    fields = _read(text)
+    if "damaged" in fields:
+        return Damaged(*fields["damaged"])
+    return CondensingFailed(fields["failed"]) if "failed" in fields else Condensed(**fields)
 
 
 def _read(text: str) -> dict[str, Any]:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import starmap
 from pathlib import Path
-from types import MappingProxyType
 from typing import Final, TypeAlias
 
 from quorumlog.storage.archive.batch_file import BatchFile, check_body, runs
@@ -29,22 +28,11 @@ class TopicSource:
     """See the module. It reads files by their names alone, so it works in any process."""
 
     def __init__(
-        self,
-        log: SegmentDirectory,
-        archive: SegmentDirectory,
-        files: Sequence[int],
-        segments: Sequence[int],
-        names: Mapping[int, str] = MappingProxyType({}),
-        keyring: Keyring = NO_KEYS,
+        self, opened: OpenFiles, files: Sequence[int], segments: Sequence[int], keyring: Keyring = NO_KEYS
     ) -> None:
-        """`names`: of archive files that have not got their final ones yet."""
-        self._log = log
-        self._archive = archive
-        self._names = names
+        self._open = opened.open
         self._keyring = keyring
         self._places = [*((file, "data") for file in files), *((base, "log") for base in segments)]
-        self._files: OrderedDict[Place, BatchFile] = OrderedDict()  # open ones, the last used at the end
-        self._mapped = 0  # bytes of their views
 
     def batches(self, topic_id: int, partition: int, offset: int) -> Iterator[Batch]:
         """Yield a partition's batches, decrypted, from the one that holds `offset`. Raises StorageError."""
@@ -61,7 +49,19 @@ class TopicSource:
                 offset = rows[-1].next_offset
             offset = max(offset, end)
 
-    def _open(self, place: Place) -> BatchFile:
+
+class OpenFiles:
+    """The files that were used last. Topics share segments, so their sources share these."""
+
+    def __init__(self, log: SegmentDirectory, archive: SegmentDirectory) -> None:
+        self.archive = archive
+        self.names: dict[int, str] = {}  # of archive files that have not got their final ones yet
+        self._log = log
+        self._files: OrderedDict[Place, BatchFile] = OrderedDict()  # the last used at the end
+        self._mapped = 0  # bytes of their views
+
+    def open(self, place: Place) -> BatchFile:
+        """Return a file. Raises Damaged."""
         file = self._files.get(place)
         if file is not None:
             self._files.move_to_end(place)
@@ -78,9 +78,9 @@ class TopicSource:
 
     def _opened(self, base: int, suffix: str) -> BatchFile:
         if suffix == "data":
-            name = self._names.get(base)
-            path = self._archive.file(base, suffix) if name is None else self._archive.path / name
-            return BatchFile.of_archive(self._archive.files, path)
+            name = self.names.get(base)
+            path = self.archive.file(base, suffix) if name is None else self.archive.path / name
+            return BatchFile.of_archive(self.archive.files, path)
         return BatchFile.of_segment(self._log.files, self._log.file(base, suffix))
 
 

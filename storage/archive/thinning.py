@@ -35,9 +35,11 @@ def without(
     row: BatchRow, body: bytes, offsets: Sequence[int], kept: Sequence[int] | None = None
 ) -> list[int]:
     """Return the positions of the records that are not at these offsets; of `kept`, or of all."""
-    hidden = within(row, offsets)
+    hidden = set(within(row, offsets))
     positions = list(range(row.count)) if kept is None else list(kept)
     if not hidden:
         return positions
+    if len(hidden) == row.span:  # so even a batch that cannot be decoded can be redacted
+        return []
     deltas = decode_checked_batch(row.header(), body).offset_deltas
     return [position for position in positions if row.base_offset + deltas[position] not in hidden]

@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 import quorumlog
-from quorumlog.node.service.cleaner import cleaner
+from quorumlog.node.cleaner import cleaner
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.proto import entry_pb2
 from tests.node.test_compaction import until
 
@@ -17,6 +18,10 @@ async def log(tmp_path, monkeypatch):
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
     async with quorumlog.open_async(tmp_path / "log", settings={"log.segment_entries": 20}) as log:
         yield log
+
+
+def group_of(log):
+    return log._node._parts.raft_group
 
 
 def cleaner_of(log):
@@ -33,7 +38,7 @@ async def passes(log):
 async def redact(log, *place):
     """Redact a record, and wait until its bytes are gone."""
     await log.redact(*place)
-    machine, segments = cleaner_of(log)._machine, cleaner_of(log)._raft_group.log
+    machine, segments = group_of(log).machine, group_of(log).log
     await until(lambda: not machine.redactions.topics and segments.first_index == machine.log_start)
     await passes(log)
 
@@ -56,14 +61,14 @@ async def test_a_partition_whose_records_are_all_redacted_can_be_read(log):
     await redact(log, "orders", 0, 0)
     await log.trim_topic("orders", 1, partition=1)
     await passes(log)
-    (archived,) = cleaner_of(log)._machine.archives.topics.values()
+    (archived,) = group_of(log).machine.archives.topics.values()
     await passes(log)
-    assert [*cleaner_of(log)._machine.archives.topics.values()] == [archived], "nothing is left to do"
+    assert [*group_of(log).machine.archives.topics.values()] == [archived], "nothing is left to do"
     assert archived.files
     await send(log, b"tea", partition=0)
     assert await values(log) == [b"tea"]
     await log.trim_topic("orders", 1, partition=0)
-    await until(lambda: not any(each.files for each in cleaner_of(log)._machine.archives.topics.values()))
+    await until(lambda: not any(each.files for each in group_of(log).machine.archives.topics.values()))
     assert await values(log) == [b"tea"]
 
 
@@ -71,11 +76,11 @@ async def test_a_gap_whose_file_an_earlier_release_dropped_is_restored(log):
     topic = await log.create_topic("orders")
     await send(log, b"secret")
     await redact(log, "orders", 0, 0)
-    archived = cleaner_of(log)._machine.archives.topics[topic.topic_id]
+    archived = group_of(log).machine.archives.topics[topic.topic_id]
     dropped = entry_pb2.ArchiveTopic(
         topic_id=topic.topic_id, replaces=archived.raft_index, next_base=archived.next_base
     )
-    await cleaner_of(log)._archiver._name(dropped)
+    await run_alone(group_of(log), entry_pb2.Operation(archive_topic=dropped), 5.0)
     await send(log, b"tea")
     assert await values(log) == [b"tea"]
 
@@ -97,6 +102,6 @@ async def test_a_raised_lag_holds_for_records_that_were_old_enough_before(log):
     await until(lambda: cleaner_of(log).stats.waiting_bytes > 0)
     await log.alter_topic("orders", min_compaction_lag="30d")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("quorumlog.node.service.cleaner.compactor.LEAST_BYTES", 1)
+        patch.setattr("quorumlog.node.cleaner.planner.COMPACT_BYTES", 1)
         await passes(log)
     assert await values(log) == sent

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from quorumlog.storage.archive.condense import Condenser
 from quorumlog.storage.archive.order import Condensed, CondenseOrder
+from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.archive.writer import name_files
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.segment_directory import SegmentDirectory
@@ -28,7 +29,7 @@ def make(directory: Path, *, newest_only: bool) -> Condensed:
     directory.mkdir(exist_ok=True)
     log, archive = (SegmentDirectory(OsFiles(stamps=False), path) for path in (LOG, directory))
     order = CondenseOrder(TOPIC, 0, (), BASES, END, EXTENTS, newest_only=newest_only)
-    condenser = Condenser(order, log, archive, "golden")
+    condenser = Condenser(order, OpenFiles(log, archive), "golden")
     for _ in condenser.steps():
         pass
     made = condenser.condensed

@@ -66,12 +66,12 @@ def test_bad_lists_are_refused(node: MachineOnLog) -> None:
 
 def test_a_deleted_topic_has_no_files(node: MachineOnLog) -> None:
     node.one(archive(0, 5, 7))
-    assert node.machine.may_archive(TOPIC, archived(node).raft_index)
-    assert not node.machine.may_archive(TOPIC, 0)  # it was replaced
+    assert node.machine.may_archive((TOPIC, archived(node).raft_index))
+    assert not node.machine.may_archive((TOPIC, 0))  # it was replaced
     node.one(delete(TOPIC))
     assert not node.machine.archives.topics
-    assert not node.machine.may_archive(TOPIC, 10**6)
-    assert node.machine.may_archive(10**6, 0)  # created by an entry that is still to be applied
+    assert not node.machine.may_archive((TOPIC, 10**6))
+    assert node.machine.may_archive((10**6, 0))  # created by an entry that is still to be applied
 
 
 def test_tombstones_are_alone_since_the_first_compaction_that_saw_them(node: MachineOnLog) -> None:
@@ -97,7 +97,7 @@ def test_a_compaction_can_be_undone_until_it_is_settled(node: MachineOnLog) -> N
     node.one(archive(0, 5, 7, newest_only=True))
     assert archived(node).all_files == (7,)
     node.one(archive(archived(node).raft_index, 9, 8, newest_only=True))
-    assert archived(node).needed_base == 1  # of the first: two in a row are undone together
+    assert archived(node).before.next_base == 1  # of the first: two in a row are undone together
     before = archived(node).raft_index
     node.one(settle(undo=True))
     assert (archived(node).files, archived(node).next_base) == ((), 1)
@@ -112,14 +112,7 @@ def test_a_compaction_can_be_undone_until_it_is_settled(node: MachineOnLog) -> N
     node.one(compacted())
     node.one(archive(archived(node).raft_index, 9, 9, newest_only=True))
     node.one(settle())
-    assert (archived(node).before, archived(node).needed_base) == (None, 9)
-
-
-def test_the_log_does_not_wait_for_archived_records(node: MachineOnLog) -> None:
-    view = node.log.open_view(1)
-    assert node.machine.can_be_read(view)
-    node.one(archive(0, 9, 7))
-    assert not node.machine.can_be_read(view)
+    assert (archived(node).before, archived(node).next_base) == (None, 9)
 
 
 def test_a_state_has_all_of_it(node: MachineOnLog) -> None:
@@ -143,3 +136,35 @@ def test_files_that_are_only_moved_keep_what_is_known_of_deletions(node: Machine
     node.one(archive(archived(node).raft_index, 9, 9))
     last = archived(node)
     assert (last.alone_before, last.deletes_gone, last.deletes_since) == (0, (3, 0), first)
+
+
+def test_a_move_keeps_the_undo_and_the_age_of_tombstones(node):
+    node.one(compacted())
+    node.one(archive(0, 5, 7, newest_only=True, records=3, tombstones=1))
+    first = archived(node)
+    undo = entry_pb2.UndoFiles(next_base=9, files=[20], sizes=[200])
+    node.one(archive(first.raft_index, 9, 7, 8, keeps_undo=True, undo=undo, dirty_bytes=50))
+    move = entry_pb2.MoveLogStart(raft_index=9, keeps_undo=True)
+    node.one(((entry_pb2.Operation(move_log_start=move),), ()))
+    moved = archived(node)
+    assert (moved.files, moved.all_files, moved.dirty_bytes) == ((7, 8), (7, 8, 20), 50)
+    assert (moved.records, moved.tombstones, moved.alone_since) == (3, 1, first.alone_since)
+    assert moved.before.archived_ms == first.before.archived_ms
+    node.one(settle(undo=True))
+    assert (archived(node).files, archived(node).next_base) == ((20,), 9)
+
+
+def test_entries_of_level_2_end_an_undo_as_they_always_did(node):
+    node.one(compacted())
+    node.one(archive(0, 5, 7, newest_only=True))
+    node.one(((entry_pb2.Operation(move_log_start=entry_pb2.MoveLogStart(raft_index=5)),), ()))
+    assert archived(node).before is None
+    node.one(archive(archived(node).raft_index, 9, 8, newest_only=True))
+    node.one(archive(archived(node).raft_index, 9, 9))
+    assert (archived(node).before, archived(node).alone_before) == (None, 0)
+
+
+def test_tombstones_that_were_too_young_do_not_stand_alone(node):
+    node.one(compacted())
+    node.one(archive(0, 9, 7, newest_only=True, young_from=6))
+    assert archived(node).alone_before == 6

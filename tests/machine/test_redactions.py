@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.machine.archive import redactions
+from quorumlog.machine.feature_level import FeatureLevel
 from quorumlog.machine.machine import LogMachine
 from quorumlog.machine.result import RecordsRedacted, Refused
 from quorumlog.proto import entry_pb2
@@ -54,7 +55,7 @@ def test_they_are_done_when_the_log_begins_behind_them(node: MachineOnLog) -> No
     at = node.machine.applied_index
     assert "still there" in refusal(node, redact(0, done=True))
     node.machine.redactions.log_starts_at(at)
-    assert not node.machine.redactions.is_done(TOPIC)
+    assert not node.machine.redactions.is_done(TOPIC, at)
     node.machine.redactions.log_starts_at(at + 1)
     assert node.one(redact(0, done=True)) == (RecordsRedacted(TOPIC),)
     assert node.machine.redactions.hidden(TOPIC, 0) == ()
@@ -62,9 +63,10 @@ def test_they_are_done_when_the_log_begins_behind_them(node: MachineOnLog) -> No
 
 def test_a_deleted_topic_is_noted_until_the_log_begins_behind_it(node: MachineOnLog) -> None:
     found = node.machine.redactions
+    node.machine.parts[FeatureLevel].level = 3
     node.one(redact(0, 1))
     node.one(delete(TOPIC))
-    assert found.topics == {}
+    assert found.count == 1, "its bytes are still there"
     first, first_ms = found.deleted_before, found.deleted_ms
     assert first == node.machine.applied_index
     assert first_ms > 0
@@ -75,3 +77,41 @@ def test_a_deleted_topic_is_noted_until_the_log_begins_behind_it(node: MachineOn
     assert found.deleted_before == first + 2
     found.log_starts_at(first + 3)
     assert (found.deleted_before, found.deleted_ms) == (0, 0)
+    assert node.one(redact(0, done=True)) == (RecordsRedacted(TOPIC),)
+    assert found.topics == {}
+
+
+def finish(through):
+    return (entry_pb2.Operation(redact=entry_pb2.Redact(topic_id=TOPIC, done=True, through=through)),), ()
+
+
+def rewrite():
+    return (entry_pb2.Operation(use_key=entry_pb2.UseKey(key_id=0, rewrite=True)),), ()
+
+
+@pytest.mark.parametrize("rewrites_first", [True, False])
+def test_the_oldest_round_is_done_while_more_arrive(node, rewrites_first):
+    found = node.machine.redactions
+    node.machine.parts[FeatureLevel].level = 3
+    node.one(rewrite() if rewrites_first else redact(0, 1))
+    first = node.machine.applied_index
+    node.one(redact(0, 1) if rewrites_first else rewrite())
+    node.one(redact(1, 2))
+    before = dict(found.topics)
+    found.load(entry_pb2.StateSnapshot.FromString(node.machine.snapshot()))()
+    assert found.topics == before
+    found.log_starts_at(first + 2)
+    assert "still there" in refusal(node, finish(first + 1))
+    assert "still there" in refusal(node, finish(0))
+    node.one(finish(first))
+    assert (found.hidden(TOPIC, 0), found.hidden(TOPIC, 1)) == ((1,) if rewrites_first else (), (2,))
+    assert found.topics[TOPIC].changes_key != rewrites_first
+
+
+def test_a_log_of_level_2_keeps_the_state_of_that_level(node):
+    node.machine.parts[FeatureLevel].level = 2
+    node.one(redact(0, 1))
+    node.one(redact(0, 2))
+    assert node.machine.redactions.topics[TOPIC].earlier is None
+    node.one(delete(TOPIC))
+    assert node.machine.redactions.topics == {}

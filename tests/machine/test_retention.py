@@ -16,6 +16,7 @@ from tests.support.commands import (
     append,
     create,
     delete,
+    expiry_before,
     machine_on_log,
     open_producer,
 )
@@ -35,10 +36,7 @@ def move_to(base: int, *starts: tuple[int, list[int]]) -> Operations:
 
 def move(node: MachineOnLog, base: int) -> Operations:
     """As a leader proposes it."""
-    fragment = node.machine.move_log_start(base)
-    header = entry_pb2.EntryHeader.FromString(fragment)
-    (command,) = header.commands
-    return tuple(command.operations), ()
+    return (expiry_before(node.machine, base),), ()
 
 
 def offsets(node: MachineOnLog) -> dict[str, list[tuple[int, int]]]:

@@ -14,7 +14,7 @@ from quorumlog.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.machine.test_groups import Side, one
-from tests.support.commands import MachineOnLog, append, create, delete, machine_on_log
+from tests.support.commands import MachineOnLog, append, create, machine_on_log
 
 pb = entry_pb2
 
@@ -153,21 +153,3 @@ def test_partitions_only_grow_within_the_bounds(node: MachineOnLog, monkeypatch:
     assert reason(node.one(grow(4))) is Reason.BAD_REQUEST
     node.one(grow(3))
     assert len(side.group.topics[1]) == len(topic(node).partitions) == 3
-
-
-def test_a_segment_can_be_read_until_all_its_records_are_gone(node: MachineOnLog) -> None:
-    for number in range(12):
-        node.one(append(1, [b"%d" % number], partition=number % 2))
-    base = node.log.bases[1]
-    view = node.log.open_view(base)
-    ends = dict(view.ends())
-    assert len(ends) == 2
-    assert node.machine.can_be_read(view)
-    node.one(starts(ends[1, 0], ends[1, 1] - 1))
-    assert node.machine.can_be_read(view)
-    node.one(starts(0, ends[1, 1]))
-    assert not node.machine.can_be_read(view)
-    later = node.log.open_view(node.log.bases[2])
-    assert node.machine.can_be_read(later)
-    node.one(delete(1))
-    assert not node.machine.can_be_read(later)

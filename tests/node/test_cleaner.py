@@ -4,23 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from types import SimpleNamespace
-from typing import Any, cast
 
 import pytest
 
 from quorumlog.client import AsyncClient, InvalidRequest, Topic, UnknownOption, UnknownPartition
-from quorumlog.machine import topics
 from quorumlog.machine.topics import TopicSettings
-from quorumlog.node.service.cleaner import cleaner, log_front
-from quorumlog.node.service.cleaner.archiver import NOTHING
-from quorumlog.node.service.cleaner.starts import first_kept
+from quorumlog.node.cleaner import cleaner, planner, survey
 from quorumlog.raft.config import RetentionLimits
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from tests.node.conftest import StartNode
 from tests.node.test_compaction import until
-from tests.storage.model import TOPIC
-from tests.storage.test_many_segments import with_segments
 from tests.support.local_node import LocalNode, batch_of
 
 AGE_MS = 1_000
@@ -31,6 +23,7 @@ async def filled(start_node: StartNode, monkeypatch: pytest.MonkeyPatch, count: 
     now_ms = [1_000_000]
     monkeypatch.setattr("tests.support.local_consensus.time.time_ns", lambda: now_ms[0] * 1_000_000)
     node = await start_node(log__segment_entries="4")
+    node.node._parts.services.cleaner.stop()
     await node.create("orders", 2)
     for number in range(count):
         now_ms[0] += AGE_MS
@@ -42,7 +35,11 @@ async def kept(node: LocalNode, now_ms: int = 0, **limits: int) -> int:
     """Return how many records the limits keep."""
     topic = node.engine.machine.topics.named("orders")  # type: ignore[attr-defined]
     topic.settings = TopicSettings(**limits)
-    start = await first_kept(topic, 0, node.engine.log.views, now_ms)
+    surveyor = survey.Survey(node.node._parts.raft_group)
+    facts = await surveyor.look(RetentionLimits())
+    facts.now_ms = now_ms
+    await surveyor.look_at_limits(facts)
+    start = planner.plan(facts).trims.get(topic.topic_id, [0])[0]
     end: int = topic.partitions[0].next_offset
     return end - start
 
@@ -107,24 +104,13 @@ async def test_a_start_waits_until_it_is_worth_an_entry(
     start_node: StartNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.01)
-    look, ended = cleaner.Cleaner._move_starts, asyncio.Semaphore(0)
-
-    async def counted(self: cleaner.Cleaner, now_ms: int) -> None:
-        await look(self, now_ms)
-        ended.release()
-
-    async def passed(count: int) -> None:
-        while not ended.locked():
-            await ended.acquire()
-        for _ in range(count):
-            await ended.acquire()
-
-    monkeypatch.setattr(cleaner.Cleaner, "_move_starts", counted)
     node = await start_node()
+    stats = node.node._parts.services.cleaner.stats
     async with AsyncClient(node.address) as client, client.producer() as producer:
         await client.create_topic("orders", retention_records=1_000)
         await producer.send_many("orders", [b"x"] * 1_005)
-        await passed(2)  # the first may have begun before
+        passes = stats.passes
+        await until(lambda: stats.passes > passes + 20)  # not every pass looks at the limits
         assert (await client.describe_topic("orders")).records == 1_005
         await producer.send_many("orders", [b"x"] * 6)
         await settled(client, [11])
@@ -186,36 +172,23 @@ async def test_topics_of_delayed_jobs_are_not_for_callers(start_node: StartNode)
             await client.alter_topic("_later.5", retention="1d")
 
 
-async def test_a_long_log_is_looked_at_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_long_log_is_looked_at_in_parts(
+    start_node: StartNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each segment takes its time on the event loop, and a log may have 16,000."""
-    monkeypatch.setattr(log_front, "SEGMENTS_PER_LOOK", 100)
-    monkeypatch.setattr(log_front, "LEAST_BYTES", 1)
-    log = with_segments(250)  # mostly headers, so that it pays to move what is in them
-    moved: list[int] = []
-    opened: list[int] = []
-
-    class Archiver:
-        def archived(self, topic: topics.Topic) -> ArchivedTopic:
-            return NOTHING
-
-        async def move(self, topic: topics.Topic, next_base: int) -> None:
-            moved.append(next_base)
-
-    topic = topics.Topic(TOPIC, "events", 0, [topics.Partition(0, 250)])
-    archives = SimpleNamespace(topics={}, is_logged=lambda *_: True)
-    redactions = SimpleNamespace(topics={}, deleted_before=0)
-    machine = SimpleNamespace(
-        topics=SimpleNamespace(with_id=lambda _: topic), archives=archives, redactions=redactions
-    )
-    group: Any = SimpleNamespace(machine=machine, log=log)
-    front = log_front.LogFront(group, cast(Any, Archiver()))
+    monkeypatch.setattr(survey, "FRONT_SEGMENTS", 2)
+    monkeypatch.setattr(survey, "USAGE_SEGMENTS", 3)
+    node = await filled(start_node, monkeypatch, 40)
+    log, opened = node.engine.log, []
+    await until(lambda: all(map(log.has_view, log.bases[:-1])))
     open_view = log.open_view
     monkeypatch.setattr(log, "open_view", lambda base: opened.append(base) or open_view(base))
-    for looks in range(1, 7):
-        await front.look(0, RetentionLimits(replay_bytes=0))
-        assert len(opened) <= 100 * looks
-        assert moved == [250] * (looks // 3)
-    assert opened == [*range(1, 250)] * 2
+    surveyor = survey.Survey(node.node._parts.raft_group)
+    for looks in range(1, 5):
+        facts = await surveyor.look(RetentionLimits(replay_bytes=0))
+        assert [each.base for each in facts.front] == [*log.bases[:2]]
+        assert [each.next_base for each in facts.usage] == [*log.bases[1 : 1 + 3 * looks]]
+    assert opened == [*log.bases[:-1]]
 
 
 async def test_trimmed_records_are_dead_bytes(start_node: StartNode, monkeypatch: pytest.MonkeyPatch) -> None:

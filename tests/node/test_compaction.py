@@ -13,11 +13,10 @@ import quorumlog
 from quorumlog.client import AsyncClient, DeletesMissed, InvalidRequest, ProducerRecord
 from quorumlog.machine.machine import LogMachine
 from quorumlog.node import verify
-from quorumlog.node.service.cleaner import cleaner, compactor, condensing
-from quorumlog.node.service.cleaner.condensing import CondensingFailed, condense
-from quorumlog.storage.archive import __main__ as process
-from quorumlog.storage.archive.order import CondenseOrder
-from quorumlog.storage.errors import Damaged, NoSpace
+from quorumlog.node.cleaner import cleaner, condensing, planner
+from quorumlog.node.cleaner.condensing import condense
+from quorumlog.storage.archive.order import CondenseOrder, CondensingFailed
+from quorumlog.storage.errors import Damaged
 from tests.node.conftest import StartNode
 from tests.support.local_node import LocalNode
 
@@ -28,7 +27,7 @@ Sent = list[tuple[bytes | None, bytes | None]]  # key and value, by offset
 def eager(monkeypatch: pytest.MonkeyPatch) -> None:
     """Everything is worth a compaction."""
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
-    monkeypatch.setattr(compactor, "LEAST_BYTES", 1)
+    monkeypatch.setattr(planner, "COMPACT_BYTES", 1)
 
 
 @pytest.fixture
@@ -115,8 +114,8 @@ async def test_what_the_cleaner_does_is_counted(
     stats, archive = node.node._parts.services.cleaner.stats, node.engine.log.archive
     works = condensing.condense
 
-    async def fail(*_: object) -> None:
-        raise CondensingFailed("no room")
+    async def fail(_log, orders, _rate):
+        return [CondensingFailed("no room")] * len(orders)
 
     monkeypatch.setattr(condensing, "condense", fail)
     await client.create_topic("users", 2, cleanup="compact")
@@ -132,9 +131,9 @@ async def test_what_the_cleaner_does_is_counted(
 
 
 async def test_the_process_names_a_damaged_source(node: LocalNode) -> None:
-    with pytest.raises(Damaged, match="the file is missing") as caught:
-        await condense(node.engine.log, CondenseOrder(1, 0, (7,), (), 2, ((0, 1),)), 1 << 30)
-    assert caught.value.file == f"{7:020}.data"
+    (damage,) = await condense(node.engine.log, [CondenseOrder(1, 0, (7,), (), 2, ((0, 1),))], 1 << 30)
+    assert isinstance(damage, Damaged)
+    assert (damage.file, damage.reason) == (f"{7:020}.data", "the file is missing")
 
 
 async def test_deletions_go_in_the_end_and_no_table_misses_one(node: LocalNode, client: AsyncClient) -> None:
@@ -249,12 +248,7 @@ async def test_redacted_bytes_leave_the_disk(start_node: StartNode, eager: None)
         await client.redact("mail", 0, 4)
         machine: LogMachine = node.engine.machine  # type: ignore[assignment]
         archives = machine.archives.topics
-        await until(
-            lambda: (
-                len(archives) == 2 and all(each.redacted_through for each in archives.values()) is not None
-            )
-        )
-        await until(lambda: not [*machine.redactions.unclean()])
+        await until(lambda: len(archives) == 2 and any(each.redacted_through for each in archives.values()))
         for path in node.engine.log.archive.directory.path.iterdir():
             assert secret not in path.read_bytes()
         async with client.consumer("mail", "other", end="latest") as consumer:
@@ -323,7 +317,7 @@ async def test_a_condensing_that_ends_early_leaves_nothing(
     await send(client, 60, keys=5, seed=1)
     log = node.engine.log
     order = CondenseOrder(2, 0, (), log.bases[:-1], log.bases[-1], ((0, 99), (0, 99)))
-    condensing = asyncio.create_task(condense(log, order, bytes_per_s=1))
+    condensing = asyncio.create_task(condense(log, [order], bytes_per_s=1))
     directory = log.archive.directory.path
     await until(lambda: directory.exists() and bool([*directory.glob("*.tmp")]))
     if not is_there:
@@ -334,23 +328,30 @@ async def test_a_condensing_that_ends_early_leaves_nothing(
     assert not directory.exists() or [*directory.iterdir()] == []
 
 
-def test_condensing_leaves_room_for_new_records(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    process.check_room(tmp_path)
-    monkeypatch.setattr(process, "LEAST_FREE_BYTES", 1 << 60)
-    with pytest.raises(NoSpace, match="new records need them"):
-        process.check_room(tmp_path)
+async def test_condensing_leaves_room_for_new_records(node: LocalNode, client: AsyncClient) -> None:
+    await client.create_topic("users", 2)
+    await send(client, 60, keys=5, seed=1)
+    log = node.engine.log
+    await until(lambda: log.has_view(log.bases[-2]))
+    order = CondenseOrder(
+        2, 0, (), log.bases[:-1], log.bases[-1], ((0, 99), (0, 99)), keep_free_bytes=1 << 60
+    )
+    (outcome,) = await condense(log, [order], 1 << 30)
+    assert "of the disk are free" in str(outcome)
+    assert [*log.archive.directory.path.iterdir()] == []
 
 
 async def test_a_limit_of_the_whole_log_leaves_the_newest_records(
     start_node: StartNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They are compacted before their segments go, however few they are."""
+    """They move before their segments go, however few they are."""
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
-    node = await start_node(log__segment_entries="7", log__retention_bytes="1GiB")
+    node = await start_node(log__segment_entries="7", log__retention_age="1s")
     async with AsyncClient(node.address) as client:
         await client.create_topic("users", 2, cleanup="compact")
-        await send(client, 60, keys=5, seed=1)
-        await until(lambda: bool(node.engine.log.archive.topics))
+        sent = await send(client, 60, keys=5, seed=1)
+        await until(lambda: node.engine.machine.log_start > 14)
+        assert await read(client, 0) == dict(enumerate(sent[0]))
 
 
 @pytest.mark.parametrize("neighbours", [0, 1])

@@ -16,11 +16,11 @@ from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
 from quorumlog.client import AsyncClient, GuardFailed, InvalidRequest, ProducerRecord, UnknownOption
 from quorumlog.machine.guard.recent_keys import key_hash
+from quorumlog.node.cleaner import cleaner
 from quorumlog.node.config import key_source
 from quorumlog.node.config.key_source import KeyCommand, KeyFile
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.service.cleaner import cleaner
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import decode_batch, encode_values
 from quorumlog.proto.protocol import BATCH_BYTES_MAX

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from quorumlog.client import AsyncClient
+from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.node.http import topic_sizes
 from quorumlog.node.http.history.events import EVENTS_MAX, Events
 from quorumlog.node.http.history.history import History
 from quorumlog.node.http.history.series import POINTS, SERIES_MAX, SeriesSet
 from quorumlog.node.http.history.topic_watch import TopicWatch
-from quorumlog.node.service.cleaner import cleaner, compactor
 from tests.node.conftest import StartNode
 from tests.node.test_compaction import send, until
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
@@ -25,7 +25,7 @@ async def node(start_node: StartNode, monkeypatch: pytest.MonkeyPatch) -> LocalN
     monkeypatch.setattr(topic_sizes, "_WAIT_S", TIMEOUT_S)
     monkeypatch.setattr(topic_sizes, "_REST", 0)
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
-    monkeypatch.setattr(compactor, "LEAST_BYTES", 1)
+    monkeypatch.setattr(planner, "COMPACT_BYTES", 1)
     return await start_node(http__listen="127.0.0.1:0", log__segment_entries="7")
 
 

@@ -12,10 +12,10 @@ from urllib.parse import urlencode
 import pytest
 
 from quorumlog.client import AsyncClient
+from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.node.http import pace, record_views
 from quorumlog.node.http.records import scan, walk
 from quorumlog.node.http.records.record_filter import JSON_BYTES_MAX, RecordFilter
-from quorumlog.node.service.cleaner import cleaner, compactor
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from tests.node.conftest import StartNode
@@ -27,7 +27,7 @@ from tests.support.web import Answer, get
 @pytest.fixture
 async def node(start_node: StartNode, monkeypatch: pytest.MonkeyPatch) -> LocalNode:
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
-    monkeypatch.setattr(compactor, "LEAST_BYTES", 1)
+    monkeypatch.setattr(planner, "COMPACT_BYTES", 1)
     monkeypatch.setattr(scan, "SCAN_S", 60.0)
     return await start_node(http__listen="127.0.0.1:0", log__segment_entries="7")
 

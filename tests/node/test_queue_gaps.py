@@ -11,7 +11,7 @@ import pytest
 from quorumlog.client import AsyncClient, ProducerRecord
 from quorumlog.client.base.records import Record
 from quorumlog.client.queue.reading import JobReader
-from quorumlog.node.service.cleaner import cleaner, compactor
+from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.proto import service_pb2
 from tests.node.conftest import StartNode
 from tests.support.waiting import UNIT_S
@@ -20,7 +20,7 @@ from tests.support.waiting import UNIT_S
 @pytest.fixture
 async def client(start_node: StartNode, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[AsyncClient]:
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
-    monkeypatch.setattr(compactor, "LEAST_BYTES", 1)
+    monkeypatch.setattr(planner, "COMPACT_BYTES", 1)
     node = await start_node(log__segment_entries="7")
     async with AsyncClient(node.address) as opened:
         yield opened

@@ -13,11 +13,13 @@ from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.locator import Locator
 from quorumlog.client.consumer.starts import StartAt
 from quorumlog.node.raft_group.reader import Reader
-from quorumlog.proto import service_pb2
+from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.entry import command_fragment
 from quorumlog.proto.token import NO_TOKEN, Token
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.storage.errors import OutOfLog
 from tests.node.conftest import StartNode
+from tests.support.commands import expiry_before
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, until
 
 
@@ -30,11 +32,15 @@ async def started(start_node: StartNode, count: int = 30) -> LocalNode:
     return node
 
 
+def _expiry(engine, base):
+    return Proposal(command_fragment(entry_pb2.Command(operations=[expiry_before(engine.machine, base)])))
+
+
 async def move_start(node: LocalNode, *, drop: bool = True) -> int:
     """Move the start into the middle, and drop what stands before; return the first offset that is left."""
     engine = node.engine
     base = engine.log.bases[len(engine.log.bases) // 2]
-    await engine.propose(Proposal(engine.machine.move_log_start(base)), TIMEOUT_S)
+    await engine.propose(_expiry(engine, base), TIMEOUT_S)
     if drop:
         engine.log.drop_before(base)
     (topic,) = engine.machine.topics  # type: ignore[attr-defined]
@@ -152,7 +158,7 @@ async def test_readers_under_way_while_segments_go(start_node: StartNode) -> Non
     readers = [asyncio.ensure_future(_read_all(node, offset)) for offset in (0, 10, 40, 80, 119)]
     engine = node.engine
     for base in engine.log.bases[1:-2:3]:
-        await engine.propose(Proposal(engine.machine.move_log_start(base)), TIMEOUT_S)
+        await engine.propose(_expiry(engine, base), TIMEOUT_S)
         engine.log.drop_before(base)
         await node.fetch("orders", 119)
     assert engine.log.first_index > 90

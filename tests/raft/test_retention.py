@@ -13,7 +13,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.config import KEEP_EVERYTHING, RetentionLimits
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.upkeep.retention import PATIENCE_S, Candidate, first_to_keep
+from quorumlog.raft.upkeep.retention import PATIENCE_S
 from quorumlog.raft.upkeep.retention_clock import RetentionClock
 from quorumlog.storage.errors import Damaged
 from tests.simulation.script import Cluster, Faults, Node
@@ -44,57 +44,6 @@ def write(cluster: Cluster, count: int, size: int = 5000) -> None:
 
 def starts(cluster: Cluster) -> set[int]:
     return {up(node).log.first_index for node in cluster.nodes.values()}
-
-
-def candidates(*segments: tuple[int, int]) -> list[Candidate]:
-    """From size and time of each."""
-    return [
-        Candidate(10 * number + 10, size, time_ms) for number, (size, time_ms) in enumerate(segments, start=1)
-    ]
-
-
-@pytest.mark.parametrize(
-    ("limits", "expected"),
-    [
-        (KEEP_EVERYTHING, None),
-        (RetentionLimits(size_bytes=1000), None),
-        (RetentionLimits(size_bytes=999), None),
-        (RetentionLimits(size_bytes=900), 20),  # the rest is large enough
-        (RetentionLimits(size_bytes=701), 20),
-        (RetentionLimits(size_bytes=700), 30),
-        (RetentionLimits(size_bytes=1), 40),  # never more than the candidates
-        (RetentionLimits(age_s=10), None),
-        (RetentionLimits(age_s=9), 20),
-        (RetentionLimits(age_s=7.999), 20),
-        (RetentionLimits(age_s=7), 30),
-        (RetentionLimits(size_bytes=700, age_s=100), 30),  # either is reason enough
-        (RetentionLimits(size_bytes=10**9, age_s=1), 40),
-        (RetentionLimits(replay_bytes=0), None),
-    ],
-)
-def test_what_goes(limits: RetentionLimits, expected: int | None) -> None:
-    oldest = candidates((100, 1000), (200, 3000), (300, 5000))
-    assert first_to_keep(oldest, 1000, limits, now_ms=10_000) == expected
-
-
-def test_a_young_segment_keeps_the_later_ones() -> None:
-    oldest = candidates((100, 9000), (100, 1000))
-    assert first_to_keep(oldest, 1000, RetentionLimits(age_s=5), now_ms=10_000) is None
-
-
-def test_a_segment_without_records_does_not_keep_the_later_ones() -> None:
-    oldest = candidates((100, 1000), (100, 0), (100, 1000))
-    assert first_to_keep(oldest, 1000, RetentionLimits(age_s=5), now_ms=10_000) == 40
-
-
-def test_no_limit_takes_what_a_compacted_topic_reads() -> None:
-    first, second = candidates((100, 1000), (200, 2000))
-    held = replace(first, may_expire=lambda: False)
-    for limits in (RetentionLimits(size_bytes=1), RetentionLimits(age_s=1)):
-        assert first_to_keep([first, second], 1000, limits, now_ms=10_000) == 30
-        assert first_to_keep([held, second], 1000, limits, now_ms=10_000) is None
-    of_no_use = replace(held, can_be_read=False)
-    assert first_to_keep([of_no_use], 1000, RetentionLimits(replay_bytes=0), now_ms=10_000) == 20
 
 
 def test_what_the_cluster_has_set_counts_in_place_of_a_node_s_own_limits() -> None:
@@ -169,15 +118,6 @@ def test_old_segments_go_everywhere_alike_by_size() -> None:
         named = {int(path.name[:20]) for path in node.disk.names if path.name[:20].isdigit()}
         assert min(named) == log.first_index, "a file of a dropped segment is still there"
     cluster.check()
-
-
-def test_segments_that_no_one_can_read_go_beyond_those_for_late_nodes() -> None:
-    oldest = [Candidate(10 * number, 100, 0, can_be_read=number == 4) for number in range(2, 6)]
-    kept = [
-        first_to_keep(oldest, 1000, RetentionLimits(replay_bytes=size), now_ms=10**12)
-        for size in (1000, 900, 800, 799, 0)
-    ]
-    assert kept == [None, 20, 30, 30, 30], "the third can be read"
 
 
 def test_what_no_one_can_read_goes_everywhere_alike() -> None:

@@ -11,12 +11,13 @@ import pytest
 from quorumlog.proto.peer_pb2 import InstallSnapshot, PeerMessage
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, OutcomeUnknown
-from quorumlog.raft.base.proposal import Committed, Proposal
+from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.replica import Replica
 from quorumlog.raft.replication import snapshot_receiver, snapshot_sender
 from quorumlog.raft.replication.progress import State
 from quorumlog.storage.frame import BadFrame
 from tests.raft.test_membership import add, is_voter, join, settled
+from tests.simulation.drops import start_at
 from tests.simulation.network import Lost
 from tests.simulation.script import Cluster, Node
 from tests.support.simulated_disk import PowerCut
@@ -503,7 +504,7 @@ def test_a_new_node_begins_with_the_state_and_becomes_a_voter(cluster: Cluster) 
     write(cluster, 60)
     cluster.run(1.0)
     start = max([drop(node) for node in cluster.nodes.values()])
-    up(leader).proposer.propose(Proposal(leader.machine.move_log_start(start)), 5.0, lambda _: None)
+    up(leader).proposer.propose(start_at(start), 5.0, lambda _: None)
     joined = join(cluster, "n4")
     outcomes = add(cluster, leader, "n4")
     cluster.run_until(partial(bool, outcomes))

@@ -18,12 +18,13 @@ from unittest.mock import patch
 
 from quorumlog.client.base.errors import GroupFenced, OutcomeUnknown, Unavailable
 from quorumlog.client.transaction.processor import AsyncProcessor
-from quorumlog.machine import commands, retention
+from quorumlog.machine import commands
 from quorumlog.machine.group import offsets, ownership, settles
 from quorumlog.machine.producer import producers, transactions
+from quorumlog.node.cleaner import planner
+from quorumlog.node.cleaner.plan import Compaction
 from quorumlog.node.config import data_directory as directory
 from quorumlog.node.raft_group import freshness as consistency
-from quorumlog.node.service.cleaner import compactor
 from quorumlog.raft.engine import durability, journal, membership, peers
 from quorumlog.raft.engine import hard_state as hardstate
 from quorumlog.raft.engine.engine import Engine
@@ -353,7 +354,7 @@ def _two_consumers_write_results() -> Sequence[Patch]:
 
 def _tombstones_go_early() -> Sequence[Patch]:
     """A tombstone goes while an older value of its key can still be read somewhere."""
-    return [(compactor, "_old_tombstones", lambda *_: 1 << 40)]
+    return [(planner, "Compaction", lambda young_after_ms, _: Compaction(young_after_ms, 1 << 40))]
 
 
 def _files_are_named_early() -> Sequence[Patch]:
@@ -368,7 +369,7 @@ def _files_go_early() -> Sequence[Patch]:
 
 def _limits_take_the_newest() -> Sequence[Patch]:
     """A limit of the whole log takes segments from which a compacted topic is read."""
-    return [(retention.Retention, "may_expire", lambda *_: True)]
+    return [(planner, "_protected", lambda *_: set())]
 
 
 CORRECTIONS: Final[Sequence[Correction]] = (

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
@@ -24,7 +24,7 @@ from quorumlog.client.producer import sender
 from quorumlog.client.queue import jobs as queue_jobs
 from quorumlog.client.queue import sender as job_sender
 from quorumlog.client.transaction import outbox, transaction
-from quorumlog.node.service.cleaner import condensing
+from quorumlog.node.cleaner import condensing
 from quorumlog.node.service.queue import keeper as queue_keeper
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.invariants import enforce
@@ -33,8 +33,9 @@ from quorumlog.raft.engine import engine as engine_module
 from quorumlog.raft.network import transport as transport_module
 from quorumlog.raft.shell import ticker
 from quorumlog.storage import keyring
-from quorumlog.storage.archive.condense import Condenser
-from quorumlog.storage.archive.order import Condensed, CondenseOrder
+from quorumlog.storage.archive.condense import condense_all
+from quorumlog.storage.archive.order import CondenseOrder, Outcome
+from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.log import Log
 from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.simulation.events import Running, get_running
@@ -150,7 +151,7 @@ class Worker:
 BATCHES_AT_ONCE: Final = 10
 
 
-async def condense(log: Log, order: CondenseOrder, bytes_per_s: int) -> Condensed:
+async def condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) -> list[Outcome]:
     """What a process of its own does, piece by piece in simulated time."""
     loop = get_running()
     assert isinstance(loop, NodeLoop)
@@ -158,26 +159,29 @@ async def condense(log: Log, order: CondenseOrder, bytes_per_s: int) -> Condense
     archive.prepare()
     segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
     file_bytes = cluster.random.choice((500, 5_000, 1 << 20))
-    condenser = Condenser(order, segments, archive.directory, "process", file_bytes)
+    outcomes: list[Outcome] = []
+    steps = condense_all(orders, OpenFiles(segments, archive.directory), "process", file_bytes)
     try:
-        for number, _ in enumerate(condenser.steps()):
-            if number % BATCHES_AT_ONCE == 0:
+        for number, step in enumerate(steps):
+            if not isinstance(step, int):
+                outcomes.append(step)
+            elif number % BATCHES_AT_ONCE == 0:
                 await asyncio.sleep(cluster.draw(cluster.conditions.disk_delay))
     except (Exception, asyncio.CancelledError):  # but not the death of the node
         archive.remove_unfinished("process")
         raise
-    assert condenser.condensed is not None
-    archive.take_in(condenser.condensed)
+    archive.take_in_all(orders, outcomes)
+    archive.remove_unfinished("process")
     archive.directory.sync()
-    return condenser.condensed
+    return outcomes
 
 
 _RealCondense = condensing.condense
 
 
-def _condense(log: Log, order: CondenseOrder, bytes_per_s: int) -> Awaitable[Condensed]:
+def _condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) -> Awaitable[list[Outcome]]:
     is_simulated = isinstance(get_running(), NodeLoop)
-    return (condense if is_simulated else _RealCondense)(log, order, bytes_per_s)
+    return (condense if is_simulated else _RealCondense)(log, orders, bytes_per_s)
 
 
 _RealWorker = consensus_module.ThreadWorker

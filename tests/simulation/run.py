@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, QuorumlogError, TopicExists
-from quorumlog.node.service.cleaner import cleaner, compactor, log_front
+from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.raft.config import DAY_S, RetentionLimits
 from quorumlog.raft.replication import snapshot_sender
@@ -33,8 +33,8 @@ from tests.simulation.transactions import Relay, Teller
 TOPIC: Final = "t"
 SECONDS: Final = 30.0
 CLEANER_PAUSE_S: Final = cleaner.PAUSE_S
-LEAST_BYTES: Final = compactor.LEAST_BYTES
-FRONT_BYTES: Final = log_front.LEAST_BYTES
+LEAST_BYTES: Final = planner.COMPACT_BYTES
+FRONT_BYTES: Final = planner.FREED_BYTES
 PIECE_BYTES: Final = snapshot_sender.PIECE_BYTES
 # Once everything heals: until a node leads and a write is acknowledged; until all nodes are level.
 SERVES_WITHIN_S: Final = 10.0
@@ -108,9 +108,9 @@ class Run:
         if self.mix in ("members", "wiped", "everything") and cluster.seed % 2:  # new nodes get files
             cluster.retention = replace(cluster.retention, replay_bytes=10_000)
         cleaner.PAUSE_S = 0.5 if self.mix in ("clean", "compact") else CLEANER_PAUSE_S
-        log_front.LEAST_BYTES = 1 if self.mix in ("clean", "compact") else FRONT_BYTES
+        planner.FREED_BYTES = 1 if self.mix in ("clean", "compact") else FRONT_BYTES
         undo_s = draw.choice((0.0, 3.0)) if self.mix == "compact" else 0.0
-        compactor.LEAST_BYTES = 1 if self.mix == "compact" else LEAST_BYTES
+        planner.COMPACT_BYTES = 1 if self.mix == "compact" else LEAST_BYTES
         if self.mix == "compact":
             size = 2 * cluster.log_options.segment_bytes if cluster.seed % 4 == 1 else None
             replay_bytes = draw.choice((0, 2_000, 20_000))

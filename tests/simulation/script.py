@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Callable, Iterator, Mapping, MutableSet, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import command_fragment, parse_entry
@@ -23,9 +23,10 @@ from quorumlog.storage import format as layout
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import LogOptions
 from quorumlog.storage.sealable import Sealable
-from quorumlog.storage.view import ActiveView, SealedView
+from quorumlog.storage.view import ActiveView
 from tests.simulation import cluster as simulated
 from tests.simulation import node as simulated_node
+from tests.simulation.drops import plan_drops
 from tests.simulation.history import History
 from tests.simulation.network import Conditions
 from tests.support.simulated_disk import PowerCut
@@ -81,21 +82,10 @@ class RecordingMachine:
             self.log_start = max(self.log_start, command.operations[0].move_log_start.raft_index)
         return [f"{frame.index}.{number}" for number in range(len(header.commands))]
 
-    def move_log_start(self, base: int) -> bytes:
-        operation = entry_pb2.Operation(move_log_start=entry_pb2.MoveLogStart(raft_index=base))
-        return command_fragment(entry_pb2.Command(operations=[operation]))
-
-    def can_be_read(self, view: SealedView) -> bool:
-        return self.is_read
-
-    def may_expire(self, view: SealedView) -> bool:
-        return True
-
-    def may_archive(self, topic_id: int, replaces: int) -> bool:
+    def may_archive(self, origin: tuple[int, int]) -> bool:
         return False
 
     is_read = True  # can anything be read?
-    log_limits: ClassVar[Mapping[int, int]] = {}
     feature_level = newest_feature_level = 1
 
 
@@ -113,7 +103,10 @@ class Node(simulated_node.Node):
     def start(self) -> bool:
         """Start; what keeps it from starting is raised."""
         self.powered = True
-        return super().start()
+        has_started = super().start()
+        if has_started and isinstance(self.consensus.machine, RecordingMachine):
+            plan_drops(self)
+        return has_started
 
     def _refused(self, exit_code: int, error: Exception) -> bool:
         self._ended(power_loss=False)

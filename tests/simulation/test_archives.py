@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import pytest
 
 from quorumlog.client import DeletesMissed
-from quorumlog.node.service.cleaner import cleaner, compactor, log_front
+from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.raft.config import RetentionLimits
 from quorumlog.raft.upkeep.copying import archive_keeper
 from quorumlog.storage.format import new_archive_sum
@@ -31,9 +31,9 @@ POLICIES = ("always", "interval", "os")
 @pytest.fixture(autouse=True)
 def _eager(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.5)
-    monkeypatch.setattr(compactor, "LEAST_BYTES", 1)
-    monkeypatch.setattr(compactor, "NEW_SHARE", 1 << 30)
-    monkeypatch.setattr(log_front, "LEAST_BYTES", 1)
+    monkeypatch.setattr(planner, "COMPACT_BYTES", 1)
+    monkeypatch.setattr(planner, "NEW_SHARE", 1 << 30)
+    monkeypatch.setattr(planner, "FREED_BYTES", 1)
     monkeypatch.setattr(archive_keeper, "WANTED_S", 1.0)
 
 
@@ -161,7 +161,9 @@ def test_the_scrub_finds_a_damaged_file_and_a_peer_replaces_it(victim: str, posi
     play = Compacted(scrub_bytes_per_s=1 << 20, scrub_period_s=2.0)
     node = getattr(play, victim)
     play.cluster.run(5.0)
-    assert len(node.consensus.log.bases) == 1
+    while len(node.consensus.log.bases) > 1:  # not every segment begins with a snapshot
+        play.fill()
+        play.cluster.run(5.0)
     before = files_of(node)
     path = min(before)
     node.is_damaged = True

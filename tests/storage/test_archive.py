@@ -23,8 +23,8 @@ from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.comparison import Differs
 from quorumlog.storage.archive.condense import Condenser
 from quorumlog.storage.archive.newest import NewestRecords
-from quorumlog.storage.archive.order import Condensed, CondenseOrder
-from quorumlog.storage.archive.source import TopicSource
+from quorumlog.storage.archive.order import Condensed, CondenseOrder, outcome_from_json, outcome_to_json
+from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
 from quorumlog.storage.errors import Damaged, NotHere
 from quorumlog.storage.fences import Fences
@@ -67,7 +67,7 @@ class Shelf:
         self.archive.topics = {TOPIC: ArchivedTopic(100, tuple(files), tuple(sizes), 1)}
 
     def condense(self, order: CondenseOrder, file_bytes: int = 400) -> Condensed:
-        condenser = Condenser(order, self.directory, self.directory, "m", file_bytes)
+        condenser = Condenser(order, OpenFiles(self.directory, self.directory), "m", file_bytes)
         for _ in condenser.steps():
             pass
         assert condenser.condensed is not None
@@ -174,7 +174,7 @@ def test_many_keys_go_through_a_file(tmp_path: Path) -> None:
 def test_records_that_go_count_against_the_speed_limit() -> None:
     shelf, batch = Shelf(), [Record(b"value", b"key")]
     order = replace(shelf.write([[batch] * 10]), newest_only=True)
-    steps = Condenser(order, shelf.directory, shelf.directory, "m").steps()
+    steps = Condenser(order, OpenFiles(shelf.directory, shelf.directory), "m").steps()
     assert list(steps) == [len(encode_batch(batch, CODEC_ZSTD)[1])] * 30  # to search, to write, to compare
 
 
@@ -316,21 +316,23 @@ def test_orders_and_results_travel_as_text() -> None:
     order = CondenseOrder(3, 9, (2**64 - 1,), (1, 5), 9, ((0, 5), (2, 7)), newest_only=True)
     assert CondenseOrder.from_json(order.to_json()) == order
     condensed = Condensed(("a",), (1,), (2,), 3, 4, (0, 5))
-    assert Condensed.from_json(condensed.to_json()) == condensed
+    assert outcome_from_json(outcome_to_json(condensed)) == condensed
 
 
 def test_condensing_keeps_a_bounded_part_of_the_views_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     """With 10^8 short records all of them have 800 MB."""
     shelf = Shelf()
     files = shelf.condense(shelf.write([[[Record(b"%d" % number)] for number in range(30)]]), 1).files
-    source = TopicSource(shelf.directory, shelf.directory, files, ())
-    assert len(list(source.batches(TOPIC, 0, 0))) == len(source._files) == 30
+    opened = OpenFiles(shelf.directory, shelf.directory)
+    source = TopicSource(opened, files, ())
+    assert len(list(source.batches(TOPIC, 0, 0))) == len(opened._files) == 30
     size = shelf.archive.open(files[0]).view.size_bytes
     monkeypatch.setattr(archive_source, "MAPPED_BYTES", 5 * size)
-    source = TopicSource(shelf.directory, shelf.directory, files, ())
+    opened = OpenFiles(shelf.directory, shelf.directory)
+    source = TopicSource(opened, files, ())
     for _ in source.batches(TOPIC, 0, 0):
-        assert source._mapped == sum(file.view.size_bytes for file in source._files.values()) <= 5 * size
-    assert len(source._files) == 5
+        assert opened._mapped == sum(file.view.size_bytes for file in opened._files.values()) <= 5 * size
+    assert len(opened._files) == 5
 
 
 def test_long_files_are_synced_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -376,7 +378,7 @@ def test_files_are_compared_only_after_a_change() -> None:
     archive.found(18)
     assert (archive.differences.lacking, archive.differences.unlisted) == (set(), {18})
     archive.forget([18])
-    assert archive.differences == (topics, set(), set())
+    assert archive.differences[:2] == (set(), set())
 
 
 def test_files_that_a_start_finds_survive_a_power_loss() -> None:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any, ClassVar, SupportsIndex
+from typing import Any, SupportsIndex
 
 import pytest
 
-from quorumlog.raft.config import RetentionLimits
 from quorumlog.raft.upkeep.retention import Retention
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.derived_files import DerivedFiles
@@ -60,24 +59,8 @@ def with_segments(count: int) -> Log:
     return model.log
 
 
-class Stub:
-    """A machine as retention sees it: half of the log is to go, by agreement."""
-
-    def __init__(self, log: Log) -> None:
-        self.log_start = 3
-        self.move_log_start = log.views.ends_before
-
-    log_limits: ClassVar[Mapping[int, int]] = {}
-
-    def can_be_read(self, _: object) -> bool:
-        return True
-
-    def may_expire(self, _: object) -> bool:
-        return True
-
-
 def look_at_retention(log: Log, expected: int = 1) -> None:
-    """What one look of a leader takes; it is to decide that two more segments go, and to begin a drop.
+    """What one look of a leader takes; it is to allow that two more segments go, and to begin a drop.
 
     `expected`: how often it does both.
     """
@@ -87,23 +70,19 @@ def look_at_retention(log: Log, expected: int = 1) -> None:
         def submit(self, work: Callable[[], None], done: Any) -> None:
             begun.append(work)
 
-    proposed: list[object] = []
     site: Any = SimpleNamespace(
         log=log,
-        machine=Stub(log),
-        config=SimpleNamespace(
-            node_id="n1",
-            retention=RetentionLimits(size_bytes=log.size_bytes - 4 * log.size_of(log.bases[0])),
-        ),
+        machine=SimpleNamespace(log_start=3),
+        config=SimpleNamespace(node_id="n1"),
         members=SimpleNamespace(current=SimpleNamespace(voters=frozenset({"n1"}))),
         host=SimpleNamespace(seal_worker=Worker(), clock=lambda: 1.0, wall_clock_ms=lambda: 0),
         engine=SimpleNamespace(has_taken_over=True),
         alarms=None,
     )
     leader: Any = SimpleNamespace(progress={}, is_majority=lambda *_: True)
-    retention = Retention(site, leader, lambda proposal, *rest: proposed.append(proposal))
+    retention = Retention(site, leader)
     retention.tick(1.0)
-    assert len(begun) == len(proposed) == expected
+    assert len(begun) == retention.may_start_at(5) == expected
 
 
 OPERATIONS: dict[str, Callable[[Log], object]] = {
@@ -117,7 +96,7 @@ OPERATIONS: dict[str, Callable[[Log], object]] = {
     "rows": lambda log: log.views.rows(TOPIC, 0, 1, 100, 1),
     "earliest": lambda log: log.views.earliest_offset(TOPIC, 0),
     "time": lambda log: log.views.offset_at_time(TOPIC, 0, 1002),
-    "ends": lambda log: log.views.ends_before(2),
+    "ends": lambda log: log.views.offset_at_segment(TOPIC, 0, 2),
     "scrub": lambda log: Scrub(log).progress,
     "state": lambda log: log.write_state(2, b"state"),
     "drop": lambda log: log.begin_drop(3),
@@ -139,8 +118,8 @@ def test_it_looks_at_a_few_segments_however_many_there_are(operation: str, logs:
         log._bases = bases = Counted(log._bases)
         OPERATIONS[operation](log)
         looked_at.append(bases.looked_at)
-    # Six more steps for a bisection, a few times; and what retention looks at in one second.
-    assert looked_at[1] - looked_at[0] <= (150 if operation == "retention" else 40), looked_at
+    # Six more steps for a bisection, a few times.
+    assert looked_at[1] - looked_at[0] <= 40, looked_at
 
 
 def test_the_usable_states_are_found_in_one_walk() -> None:

@@ -155,3 +155,15 @@ def machine_on_log(directory: Path, *, segment_entries: int = 100_000) -> Iterat
         yield made
     finally:
         made.log.close()
+
+
+def expiry_before(machine: LogMachine, base: int) -> entry_pb2.Operation:
+    """Return the operation by which a limit of the log takes all records before a segment."""
+    move = entry_pb2.MoveLogStart(raft_index=base, archived_at=machine.archives.changed_at)
+    for topic in machine.topics:
+        starts = [
+            machine.views.offset_at_segment(topic.topic_id, each, base)
+            for each in range(len(topic.partitions))
+        ]
+        move.topics.add(topic_id=topic.topic_id, start_offsets=starts)
+    return entry_pb2.Operation(move_log_start=move)

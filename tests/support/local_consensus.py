@@ -216,6 +216,10 @@ class LocalConsensus:
     async def spread(self, files: Sequence[int], timeout_s: float) -> None:
         """See ReplicatedLog."""
 
+    def may_start_at(self, base: int) -> bool:
+        """See ReplicatedLog."""
+        return True
+
     async def transfer_leadership(self, target: str | None, timeout_s: float) -> str:
         """See ReplicatedLog."""
         self._check_leads()
@@ -344,7 +348,8 @@ class LocalConsensus:
             prefix = now_ms, self.machine.feature_level or self.machine.newest_feature_level
             fragments = [proposal.fragment for proposal, _ in group]
             bodies = [body for proposal, _ in group for body in proposal.bodies]
-            results = self._append(KIND_COMMANDS, entry_parts(*prefix, fragments, bodies))
+            rolls = any(proposal.rolls for proposal, _ in group)
+            results = self._append(KIND_COMMANDS, entry_parts(*prefix, fragments, bodies), rolls=rolls)
             for (_, landed), result in zip(group, results, strict=True):
                 if not landed.done():
                     policy = self.machine.sync_policy
@@ -352,9 +357,9 @@ class LocalConsensus:
         if waiting:
             self._tell_applied()
 
-    def _append(self, kind: int, parts: Sequence[bytes]) -> Sequence[object]:
+    def _append(self, kind: int, parts: Sequence[bytes], *, rolls: bool = False) -> Sequence[object]:
         size = sum(map(len, parts))
-        rolls = self.log.should_roll(size)
+        rolls = rolls or self.log.should_roll(size)
         self.log.ensure_space(size, rolls)
         flags = STARTS_SEGMENT if rolls else 0
         index = self.log.last_index + 1

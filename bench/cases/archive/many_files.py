@@ -19,11 +19,14 @@ from bench.run import Once, Run, Sides
 from bench.sides import Ours
 from quorumlog.client import AsyncClient
 from quorumlog.embedded import AsyncEmbeddedLog
-from quorumlog.node.service.cleaner import condensing
-from quorumlog.node.service.cleaner.archiver import Archiver
-from quorumlog.node.service.cleaner.cleaner_stats import CleanerStats
-from quorumlog.storage.archive.condense import Condenser
-from quorumlog.storage.archive.order import Condensed, CondenseOrder
+from quorumlog.node.cleaner import condensing
+from quorumlog.node.cleaner.cleaner_stats import CleanerStats
+from quorumlog.node.cleaner.facts import TopicFacts
+from quorumlog.node.cleaner.plan import Layout, Piece, Rewrite
+from quorumlog.node.cleaner.rewriter import Rewriter
+from quorumlog.storage.archive.condense import condense_all
+from quorumlog.storage.archive.order import CondenseOrder, Outcome
+from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.log import Log
 from quorumlog.storage.platform import Linux
 from quorumlog.storage.segment_directory import SegmentDirectory
@@ -117,7 +120,9 @@ async def _with_files(run: Run, count: int) -> AsyncIterator[tuple[Ours, str]]:
                 found = raft_group.machine.topics.named(topic)
                 assert found is not None
                 next_base = await _sealed(raft_group.log)
-                await Archiver(raft_group, 1, CleanerStats()).move(found, next_base)
+                layout = Layout([Piece((), [0], takes_log=True)], next_base, redacted_through=0)
+                move = Rewrite(TopicFacts(found.topic_id, topic, [0], [count]), layout)
+                await Rewriter(raft_group, 1, CleanerStats()).rewrite([move])
         yield ours, topic
 
 
@@ -161,14 +166,13 @@ async def _sealed(log: Log) -> int:
     return log.bases[-1]
 
 
-async def _in_small_files(log: Log, order: CondenseOrder, _bytes_per_s: int) -> Condensed:
+async def _in_small_files(log: Log, orders: Sequence[CondenseOrder], _bytes_per_s: int) -> list[Outcome]:
     """Condense in this process, with a file for each batch."""
     archive, group = log.archive, log.archive.directory.path.parent
     archive.prepare()
     segments = SegmentDirectory(archive.directory.files, group / "log")
-    condenser = Condenser(order, segments, archive.directory, "bench", file_bytes=1)
-    await asyncio.to_thread(lambda: [None for _ in condenser.steps()])
-    assert condenser.condensed is not None
-    archive.take_in(condenser.condensed)
+    steps = condense_all(orders, OpenFiles(segments, archive.directory), "bench", file_bytes=1)
+    outcomes = await asyncio.to_thread(lambda: [each for each in steps if not isinstance(each, int)])
+    archive.take_in_all(orders, outcomes)
     archive.directory.sync()
-    return condenser.condensed
+    return outcomes

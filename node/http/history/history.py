@@ -8,6 +8,7 @@ import time
 from collections import deque
 from typing import Any
 
+from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.history.lags import lags_of
 from quorumlog.node.http.history.node_watch import NodeWatch
@@ -15,7 +16,6 @@ from quorumlog.node.http.history.series import POINTS, STEP_S, Columns, Series, 
 from quorumlog.node.http.history.topic_watch import STILL, Rates, TopicWatch
 from quorumlog.node.http.pace import paced
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.cleaner.cleaner_stats import CleanerStats
 
 logger = logging.getLogger(__name__)
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 
+from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.history.series import Series
-from quorumlog.node.service.cleaner.cleaner_stats import CleanerStats
 from quorumlog.raft.base.histogram import Histogram
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.consensus import Consensus

@@ -2,7 +2,7 @@
 
 A file that is missing is fetched as a damaged one is: by the Repairer.
 
-A file that no topic names may still be named: the entry may be on its way, or this node may not have applied
+A file that no entry names may still be named: the entry may be on its way, or this node may not have applied
 it yet. But each file says which others it was made to replace. When those have been replaced by something
 else, it can never be named any more, and goes.
 """
@@ -52,18 +52,17 @@ class ArchiveKeeper:
         """See which files are missing, and which are of no use."""
         self._look_at = now + LOOK_S
         archive = self._archive
-        if not (archive.topics or archive.here or self._offered):
+        lacking, unlisted, named_index = archive.differences
+        if not (named_index or archive.here or self._offered):
             return  # most logs
         self._offered = {file: until for file, until in self._offered.items() if until > now}
-        lacking, unlisted = archive.differences.lacking, archive.differences.unlisted
         if lacking or self._offered or archive.missing:
             offered = {file for file in self._offered if file not in archive.here}
             archive.missing = frozenset(map(archive_file, lacking | offered))
         if not self._is_removing:
             self._remove(self._useless(unlisted))
         # Under the policy `os` an idle log would never be synced, and redacted records would stay on disk.
-        named = [topic.raft_index for topic in archive.topics.values()]
-        self._durability.wanted_index = max((*named, *self._useless_since.values()), default=0)
+        self._durability.wanted_index = max((named_index, *self._useless_since.values()))
 
     def on_hold(self, peer_id: str, message: HoldFiles) -> None:
         """A leader wants this node to have some files. Say which of them are here, and fetch the others."""
@@ -82,7 +81,7 @@ class ArchiveKeeper:
 
     def _may_be_named(self, file: int) -> bool:
         try:
-            return self._machine.may_archive(*self._archive.open(file).origin)
+            return self._machine.may_archive(self._archive.open(file).origin)
         except Damaged:
             # If it was replaced, no peer can repair it. If a new entry names it, it is fetched again.
             return self._engine.applied_index < min(self._replay_end, self._log.last_index)

@@ -202,7 +202,8 @@ class ScriptRunner:
             if not position:
                 if not fits(chunk):
                     return False
-                self._log.check_room(min(size, FILE_BYTES_MAX))
+                # Half of the reserve may be used: a small archive file can free many segments.
+                self._log.check_room(min(size, FILE_BYTES_MAX) - self._log.reserve_bytes // 2)
             unwritten.append(data)
             position += len(data)
             if following is not None and position == size:

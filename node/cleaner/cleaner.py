@@ -1,0 +1,249 @@
+"""Cleaner: surveys, plans and carries out the plan, again and again, while this node leads.
+
+Rewrites may take hours, so one round of them runs beside the passes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from quorumlog.node.cleaner import planner
+from quorumlog.node.cleaner.cleaner_stats import CleanerStats
+from quorumlog.node.cleaner.facts import Facts
+from quorumlog.node.cleaner.plan import Plan, Rewrite
+from quorumlog.node.cleaner.rewriter import PROPOSAL_S, Rewriter, run_each
+from quorumlog.node.cleaner.survey import Survey
+from quorumlog.node.config.node_config import LogConfig
+from quorumlog.node.raft_group.proposals import proposal_of
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.proto import entry_pb2
+from quorumlog.raft.base.alarms import Alarm
+from quorumlog.raft.base.errors import RaftError
+from quorumlog.raft.base.status import Role
+from quorumlog.storage.errors import StorageError
+
+logger = logging.getLogger(__name__)
+
+PAUSE_S: Final = 1.0  # between two passes
+REST_PAUSES: Final = 10  # after a topic's rewrite has failed; or as long as the attempt took
+BLOCKED_S: Final = 60.0  # until the alarm; longer than a lagging follower may hold up a drop
+_SHARE: Final = 20  # a look that takes long is followed by a pause that is so many times longer
+_PARTITIONS_MAX: Final = 4_096  # in one entry
+
+
+class Cleaner:
+    """See the module."""
+
+    def __init__(self, raft_group: RaftGroup, config: LogConfig) -> None:
+        self.stats = CleanerStats()
+        self._raft_group = raft_group
+        self._config = config
+        self._term: _Term | None = None
+        raft_group.consensus.on_role.append(self._on_role)
+
+    def stop(self) -> None:
+        """Decide nothing more."""
+        self.stats.waiting_bytes = 0
+        if self._term is not None:
+            self._term.stop()
+            self._term = None
+
+    def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
+        self.stop()
+        if role is Role.LEADER:
+            self._term = _Term(self._raft_group, self._config, self.stats)
+
+
+class _Term:
+    """The cleaner's work in one term of this node as the leader."""
+
+    def __init__(self, raft_group: RaftGroup, config: LogConfig, stats: CleanerStats) -> None:
+        self._raft_group = raft_group
+        self._consensus = raft_group.consensus
+        self._machine = raft_group.machine
+        self._log = raft_group.log
+        self._config = config
+        self._stats = stats
+        self._survey = Survey(raft_group)
+        self._rewriter = Rewriter(raft_group, config.clean_bytes_per_s, stats)
+        self._loop = asyncio.get_running_loop()
+        self._woken = asyncio.Event()  # something has changed that allows the next step
+        self._pause_s = 0.0
+        self._limits_at = 0.0  # when to look at limits again
+        self._round: asyncio.Task[None] | None = None
+        self._busy: frozenset[int] = frozenset()  # the topics of that round
+        self._compacted_at = self._moved_at = 0
+        self._failures: dict[int, tuple[str, float]] = {}  # by topic id: why, and when to try again
+        self._blocked_since: float | None = None
+        self._alarm = ""
+        self._passes = self._loop.create_task(self._repeat())
+
+    def stop(self) -> None:
+        self._passes.cancel()
+        if self._round is not None:
+            self._round.cancel()
+        self._report([])
+
+    async def _repeat(self) -> None:
+        while True:
+            self._woken.clear()
+            try:
+                if self._consensus.is_leader:
+                    self._report(await self._pass())
+            except RaftError as error:  # the next leader goes on
+                logger.debug("cleaner: %s", error)
+                self._report([str(error)])
+            except Exception as error:
+                self._stats.failures += 1
+                logger.warning("cleaner: %s", error, exc_info=not isinstance(error, StorageError | OSError))
+                self._report([str(error)])
+            timer = self._loop.call_later(min(max(PAUSE_S, self._pause_s), _SHARE * PAUSE_S), self._woken.set)
+            try:
+                await self._woken.wait()
+            finally:
+                timer.cancel()
+
+    async def _pass(self) -> list[str]:
+        """Return what blocks the cleaner."""
+        facts = await self._look()
+        if self._is_outdated(facts):
+            return []
+        began_s = self._loop.time()
+        plan = planner.plan(facts)
+        self._pause_s += _SHARE * (self._loop.time() - began_s)
+        blockers = [*plan.blockers, *self._survey.problems, *(why for why, _ in self._failures.values())]
+        if plan.drop is not None and not self._consensus.may_start_at(plan.drop.base):
+            blockers.append("segments wait until a majority has synced, and this node has all archive files")
+            plan.drop = None
+        await self._carry_out(plan, facts)
+        # A failure is over when its topic has nothing left to do.
+        for topic_id, (_, retry_at) in list(self._failures.items()):
+            if retry_at < began_s and topic_id not in (facts.topics if self._busy else facts.resting):
+                del self._failures[topic_id]
+        self._stats.waiting_bytes = plan.waiting_bytes
+        self._stats.passes += 1
+        self._stats.last_pass_ms = facts.now_ms or self._stats.last_pass_ms
+        return blockers
+
+    async def _carry_out(self, plan: Plan, facts: Facts) -> None:
+        operations = [*_trims(plan.trims), *self._finished_redactions()]
+        for topic_id in plan.settles:
+            operations.append(entry_pb2.Operation(settle_archive=entry_pb2.SettleArchive(topic_id=topic_id)))
+        if plan.drop is not None:
+            logger.info("retention: the log is to start at entry %d", plan.drop.base)
+            move = entry_pb2.MoveLogStart(
+                raft_index=plan.drop.base,
+                topics=_starts(plan.drop.starts),
+                archived_at=facts.archived_at,
+                keeps_undo=facts.feature_level >= 3,
+            )
+            operations.insert(0, entry_pb2.Operation(move_log_start=move))
+        refusals = await run_each(self._raft_group, operations)
+        if plan.drop is not None and refusals[0] is None:
+            self._woken.set()
+        await self._rewriter.rewrite(list(plan.releases.values()))
+        if plan.rewrites:
+            self._busy = frozenset(each.topic.topic_id for each in plan.rewrites)
+            self._round = self._loop.create_task(self._rewrite(plan))
+        if plan.rolls:
+            nothing = proposal_of(self._raft_group, [entry_pb2.Operation(move_starts=entry_pb2.MoveStarts())])
+            await self._consensus.propose(replace(nothing, rolls=True), PROPOSAL_S)
+
+    async def _look(self) -> Facts:
+        began_s, busy = self._loop.time(), self._busy  # a round that ends meanwhile outdates the facts
+        facts = await self._survey.look(self._config.retention.agreed(self._machine.log_limits))
+        looked_s = self._loop.time()
+        self._pause_s = _SHARE * (looked_s - began_s)
+        if looked_s >= self._limits_at:
+            await self._survey.look_at_limits(facts)
+            self._limits_at = self._loop.time() + _SHARE * (self._loop.time() - looked_s)
+        facts.is_backing_up = self._raft_group.backup_leases.is_held
+        facts.why_no_rewrites = self._why_no_rewrites()
+        facts.busy = busy
+        facts.resting = {each for each, (_, retry_at) in self._failures.items() if retry_at > looked_s}
+        facts.compacted_at, facts.moved_at = self._compacted_at, self._moved_at
+        return facts
+
+    def _why_no_rewrites(self) -> str:
+        if not self._config.clean_bytes_per_s:
+            return "log.clean_mb_per_s is 0"
+        if self._log.first_index > max(1, self._machine.log_start) or self._log.archive.lacks_any:
+            return "the leader still waits for files from its peers"
+        return ""
+
+    def _is_outdated(self, facts: Facts) -> bool:
+        """Has someone changed a limit during the survey? The old one must not delete anything then."""
+        if facts.limits != self._config.retention.agreed(self._machine.log_limits):
+            return True
+        topics = ((self._machine.topics.with_id(each.topic_id), each) for each in facts.topics.values())
+        return any(topic is not None and topic.settings is not known.settings for topic, known in topics)
+
+    def _finished_redactions(self) -> Iterator[entry_pb2.Operation]:
+        """Say that redacted bytes are gone when the log says so, and this node has deleted its files."""
+        redactions = self._machine.redactions
+        unremoved = self._survey.unremoved() if redactions.topics else {}
+        for topic_id, hidden in redactions.topics.items():
+            for index in (hidden.raft_index, hidden.oldest.raft_index):
+                is_removed = self._log.first_index > index and unremoved.get(topic_id, index) >= index
+                if is_removed and redactions.is_done(topic_id, index):
+                    through = index if self._machine.feature_level >= 3 else 0
+                    done = entry_pb2.Redact(topic_id=topic_id, done=True, through=through)
+                    yield entry_pb2.Operation(redact=done)
+                    break
+
+    async def _rewrite(self, plan: Plan) -> None:
+        began_s = self._loop.time()
+        try:
+            failures = await self._rewriter.rewrite(plan.rewrites, plan.keep_free_bytes)
+        except Exception as error:
+            if not isinstance(error, RaftError | StorageError | OSError):
+                logger.exception("cleaner: a rewrite has failed")
+            failures = dict.fromkeys(self._busy, str(error))
+        now_s = self._loop.time()
+        self._note(plan.rewrites, failures, now_s + max(REST_PAUSES * PAUSE_S, now_s - began_s))
+        if plan.rewrites[0].compaction is not None:
+            self._compacted_at = self._machine.applied_index
+        else:
+            self._moved_at = self._machine.applied_index
+        self._busy, self._round = frozenset(), None
+        self._woken.set()
+
+    def _note(self, rewrites: Sequence[Rewrite], failures: Mapping[int, str], retry_at: float) -> None:
+        for topic in (each.topic for each in rewrites):
+            self._failures.pop(topic.topic_id, None)
+            if topic.topic_id in failures:
+                self._failures[topic.topic_id] = f"topic {topic.name}: {failures[topic.topic_id]}", retry_at
+        if failures:
+            self._stats.failures += 1
+            logger.warning("cleaner: %s", self._failures[min(failures)][0])
+
+    def _report(self, blockers: Sequence[str]) -> None:
+        """Raise the alarm when something has blocked the cleaner for a while. It names the first cause."""
+        now_s = self._loop.time()
+        self._blocked_since = (self._blocked_since or now_s) if blockers else None
+        is_due = self._blocked_since is not None and now_s - self._blocked_since >= BLOCKED_S
+        alarm = f"{Alarm.CLEANER_BLOCKED} {' '.join(blockers[0].split())[:300]}" if is_due else ""
+        if alarm != self._alarm:
+            if self._alarm:
+                self._consensus.set_alarm(self._alarm, "")
+            if alarm:
+                self._consensus.set_alarm(alarm, "the cleaner makes no progress")
+            self._alarm = alarm
+
+
+def _starts(starts: Mapping[int, Sequence[int]]) -> list[entry_pb2.TopicStart]:
+    return [entry_pb2.TopicStart(topic_id=each, start_offsets=starts[each]) for each in sorted(starts)]
+
+
+def _trims(starts: Mapping[int, Sequence[int]]) -> Iterator[entry_pb2.Operation]:
+    move, partitions = entry_pb2.MoveStarts(), 0
+    for number, start in enumerate(_starts(starts), start=1):
+        move.topics.append(start)
+        partitions += len(start.start_offsets)
+        if partitions >= _PARTITIONS_MAX or number == len(starts):
+            yield entry_pb2.Operation(move_starts=move)
+            move, partitions = entry_pb2.MoveStarts(), 0

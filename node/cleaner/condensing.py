@@ -1,0 +1,63 @@
+"""Condensing in a process of its own: it shares no interpreter with the node, and leaves no memory behind."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from quorumlog.proto.child import python_child
+from quorumlog.storage.archive.order import CondenseOrder, CondensingFailed, Outcome, outcome_from_json
+from quorumlog.storage.archive.writer import mark_of
+from quorumlog.storage.log import Log
+
+MODULE: Final = "quorumlog.storage.archive"
+
+
+async def condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) -> list[Outcome]:
+    """Carry out orders at this node; cancelling it ends the process.
+
+    Afterwards the archive has the files of each topic whose orders have all succeeded, and nothing is left of
+    the others. Raises OSError.
+    """
+    archive = log.archive
+    archive.prepare()
+    child = python_child(MODULE, str(archive.directory.path.parent), str(bytes_per_s))
+    process = subprocess.Popen(  # noqa: ASYNC220 - within a millisecond or two
+        child.command,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        env=child.environment,
+    )
+    conversing = asyncio.create_task(asyncio.to_thread(_converse, process, orders))
+    try:
+        outcomes = await asyncio.shield(conversing)
+        archive.take_in_all(orders, outcomes)
+    except BaseException:
+        process.kill()
+        await asyncio.wait([conversing])
+        raise
+    finally:
+        with suppress(OSError):  # else the next start removes them; another error would hide a cancellation
+            await asyncio.to_thread(archive.remove_unfinished, mark_of(process.pid))
+    await asyncio.to_thread(archive.directory.sync)
+    return outcomes
+
+
+def _converse(process: subprocess.Popen[str], orders: Sequence[CondenseOrder]) -> list[Outcome]:
+    """Give the process its orders; return their outcomes, when it has ended."""
+    assert process.stdin is not None
+    assert process.stdout is not None
+    assert process.stderr is not None
+    printed, problem = "", "the process has read no order"
+    with suppress(BrokenPipeError), process:  # it has ended before its time
+        process.stdin.write("".join(order.to_json() + "\n" for order in orders) + "\n")
+        process.stdin.flush()  # and stays open: the process ends with this one
+        printed, problem = process.stdout.read(), process.stderr.read().strip()[-500:]
+    outcomes = [outcome_from_json(line) for line in printed.split("\n")[:-1]]
+    failure = CondensingFailed(problem or f"the process has ended with code {process.returncode}")
+    return outcomes + [failure] * (len(orders) - len(outcomes))

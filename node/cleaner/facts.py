@@ -1,0 +1,115 @@
+"""Facts: everything that the planner knows, as of one look at the log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from quorumlog.machine.archive.redactions import Hidden
+from quorumlog.machine.topics import UNLIMITED, TopicSettings
+from quorumlog.raft.config import RetentionLimits
+from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
+
+
+class Run(NamedTuple):
+    """The records of one partition in one segment."""
+
+    topic_id: int
+    partition: int
+    end: int  # the offset after them
+    size: int
+
+
+class Segment(NamedTuple):
+    """A sealed segment."""
+
+    base: int
+    next_base: int
+    size: int
+    first_ms: int  # append times; 0: it has no records
+    last_ms: int
+    runs: Sequence[Run]
+    is_boundary: bool = True  # the log can start with the next segment, which has a snapshot
+
+
+class Usage(NamedTuple):
+    """An estimate for a sealed segment. It may be some passes old, so it never decides a deletion."""
+
+    next_base: int
+    size: int
+    needed: int  # bytes that would have to move before it can go
+
+
+class File(NamedTuple):
+    """An archive file."""
+
+    sum: int
+    size: int
+    ends: Sequence[int]  # by partition: the offset up to which it and the files before it reach
+    first_ms: int  # append times; 0: it has no records
+    last_ms: int
+    next_base: int  # its records are from segments before this one
+
+
+class Backlog(NamedTuple):
+    """The sealed records of a compacted topic that are only in the log, and older than its minimum lag."""
+
+    next_base: int  # they are in segments before this one
+    size: int = 0
+    since_ms: int = 0
+
+
+@dataclass(slots=True)
+class TopicFacts:
+    """One topic. The sequences are by partition."""
+
+    topic_id: int
+    name: str
+    starts: Sequence[int]
+    ends: Sequence[int]
+    settings: TopicSettings = UNLIMITED
+    archived: ArchivedTopic = NOT_ARCHIVED
+    hidden: Hidden | None = None
+    logged_from: Sequence[int] = ()  # where the log continues after the archive
+    backlog: Backlog | None = None
+    # Only if the pass looks at limits: the first offset within the topic's age limit and within the log's,
+    # and the size and end offset of the partition's part of each file, oldest first.
+    young_from: Sequence[int] = ()
+    log_young_from: Sequence[int] = ()
+    shares: Sequence[Sequence[tuple[int, int]]] = ()
+
+    def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
+        """Is a run in segment `base` read from there, given these archive files?"""
+        return archived is not None and archived.next_base <= base and run.end > self.starts[run.partition]
+
+
+@dataclass(slots=True)
+class Facts:
+    """See the module."""
+
+    now_ms: int  # by the clocks of a majority; 0: unknown, so nothing is old
+    limits: RetentionLimits
+    feature_level: int
+    log_start: int  # as agreed
+    active_base: int
+    log_bytes: int  # from `log_start` on
+    free_bytes: int
+    # All topics that have limits, archive files or redactions, or records in `front`.
+    topics: Mapping[int, TopicFacts] = field(default_factory=dict)
+    files: Mapping[int, File] = field(default_factory=dict)  # by sum; without corrupt ones
+    front: Sequence[Segment] = ()  # the oldest segments, from `log_start` on
+    usage: Sequence[Usage] = ()  # all sealed segments, from `log_start` on
+    purges: Sequence[int] = ()  # redactions and deletions: the log must start after these entries
+    archived_at: int = 0  # the newest entry that has changed an archive
+    looks_at_limits: bool = True
+    is_backing_up: bool = False
+    why_no_rewrites: str = ""  # empty: archive files can be written
+    busy: Set[int] = frozenset()  # topics that are being rewritten
+    resting: Set[int] = frozenset()  # topics whose last rewrite has failed a moment ago
+    compacted_at: int = 0  # the applied index when the last compactions ended, and the last moves
+    moved_at: int = 0
+
+    def runs_of(self, segment: Segment) -> Iterator[tuple[TopicFacts, Run]]:
+        """Yield the runs of a segment whose topics still exist."""
+        return ((self.topics[run.topic_id], run) for run in segment.runs if run.topic_id in self.topics)

@@ -1,0 +1,70 @@
+"""Plan: what the planner has decided."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from quorumlog.node.cleaner.facts import File, TopicFacts
+
+
+class Piece(NamedTuple):
+    """Records that are written into new archive files."""
+
+    files: Sequence[File]
+    starts: Sequence[int]  # by partition: the first offset to keep
+    takes_log: bool  # the topic's records in the log follow, up to Layout.next_base
+
+
+class Layout(NamedTuple):
+    """The archive files that a topic gets; the other fields are those of ArchivedTopic."""
+
+    parts: Sequence[tuple[int, int] | Piece]  # sum and size of a file that stays, or new files
+    next_base: int
+    redacted_through: int
+    dirty_bytes: int = 0
+    dirty_since_ms: int = 0
+
+    @property
+    def pieces(self) -> list[Piece]:
+        """The parts that have to be written."""
+        return [part for part in self.parts if isinstance(part, Piece)]
+
+
+class Compaction(NamedTuple):
+    """What a compaction may remove; see CondenseOrder."""
+
+    young_after_ms: int
+    tombstones_before: int
+
+
+class Rewrite(NamedTuple):
+    """A change of one topic's archive files. Without `compaction` it keeps every readable record."""
+
+    topic: TopicFacts
+    layout: Layout
+    undo: Layout | None = None  # for the files of the topic's undo
+    compaction: Compaction | None = None
+
+
+class Drop(NamedTuple):
+    """The log starts with segment `base`."""
+
+    base: int
+    starts: Mapping[int, Sequence[int]]  # of the topics that lose records to a limit of the log
+
+
+@dataclass(slots=True)
+class Plan:
+    """See the module. Only `rewrites` take long."""
+
+    trims: dict[int, Sequence[int]] = field(default_factory=dict)  # new start offsets, by topic id
+    drop: Drop | None = None
+    rolls: bool = False  # the active segment has to end
+    settles: list[int] = field(default_factory=list)  # topics whose undo ends
+    releases: dict[int, Rewrite] = field(default_factory=dict)  # by topic id; they only give up files
+    rewrites: list[Rewrite] = field(default_factory=list)
+    keep_free_bytes: int = 0  # of the disk, during the rewrites
+    waiting_bytes: int = 0  # of compacted topics: sealed and old enough, but not compacted yet
+    blockers: list[str] = field(default_factory=list)  # why something that has to go cannot

@@ -1,0 +1,424 @@
+"""The planner: decides what goes. It does no I/O, and keeps nothing between calls.
+
+- A record goes only by a trim, by a limit of the log, or by a compaction that is due. A move keeps them all.
+- The limits of the log apply to segments and archive files alike, and never to compacted topics or an undo.
+- Redacted bytes wait for at most one round of compactions. Whatever else needs their segments moves out.
+- Moves free the log in steps, oldest segments first, so that they need little disk space.
+
+Below feature level 3 an undo cannot move: it holds its segments until it ends, or a limit of the log ends it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import chain
+from typing import Final
+
+from quorumlog.node.cleaner import layout
+from quorumlog.node.cleaner.facts import Facts, Segment, TopicFacts
+from quorumlog.node.cleaner.layout import Logged, highest
+from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
+
+LEAST_PART: Final = 100  # a start moves when 1% of the partition would go; else each pass would add an entry
+COMPACT_BYTES: Final = 1 << 20  # less is not worth a file
+# New records may be half of those that were kept: so each record is written about three times, and the files
+# take half as much again as what is in use.
+NEW_SHARE: Final = 2
+FREED_BYTES: Final = 64 << 20  # that a move has to free, besides at least half of its segments
+STEP_BYTES: Final = 1 << 30  # of the log that one round of moves empties, or that one of compactions reads
+STEP_TOPICS: Final = 1_000  # in one round: they share a child process
+KEEP_FREE_BYTES: Final = 128 << 20  # for new records; a move may still use half of what is free
+LOW_BYTES: Final = 2 * KEEP_FREE_BYTES  # with less free, nothing is held for lagging nodes or backups
+
+
+def plan(facts: Facts) -> Plan:
+    """Return what to do now."""
+    result = Plan()
+    is_held = facts.is_backing_up and facts.free_bytes >= LOW_BYTES
+    is_limit_waiting = _drop(facts, result, is_held=is_held)
+    if facts.feature_level < 2:
+        return result
+    result.rolls = any(index >= facts.active_base for index in facts.purges)
+    if facts.looks_at_limits and not is_held:
+        result.trims = _trims(facts)
+    for topic in facts.topics.values():
+        _tidy(facts, topic, result)
+    compactions = _compactions(facts, result)
+    if not facts.busy:
+        moves = _moves(_after(facts, result.drop), result, is_limit_waiting=is_limit_waiting)
+        _choose(facts, result, [] if is_held else compactions, moves)
+    return result
+
+
+def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[Rewrite]) -> None:
+    """Compactions and moves take turns, and a purge waits for one round of compactions at most."""
+    has_turn = facts.compacted_at <= facts.moved_at and all(
+        facts.compacted_at < each for each in facts.purges
+    )
+    if facts.why_no_rewrites:
+        if moves and facts.purges:
+            result.blockers.append(facts.why_no_rewrites)
+    elif compactions and (has_turn or not moves):
+        result.rewrites, result.keep_free_bytes = compactions, KEEP_FREE_BYTES
+    else:
+        result.rewrites, result.keep_free_bytes = moves, _keep_free_bytes(facts)
+    if facts.purges and not (
+        result.rewrites or result.drop or result.rolls or result.blockers or facts.resting
+    ):
+        result.blockers.append("redacted or deleted records wait for a segment to be sealed or dropped")
+
+
+def _after(facts: Facts, drop: Drop | None) -> Facts:
+    """Return the facts without the segments that go anyway."""
+    if drop is None:
+        return facts
+    return replace(
+        facts,
+        log_bytes=facts.log_bytes - sum(each.size for each in facts.front if each.base < drop.base),
+        front=[each for each in facts.front if each.base >= drop.base],
+        usage=[each for each in facts.usage if each.next_base > drop.base],
+    )
+
+
+def uses_segments(facts: Facts) -> bool:
+    """Could any segment go? Otherwise `front` and `usage` may be empty."""
+    return facts.limits.any or bool(facts.purges) or facts.log_bytes >= _replay_bytes(facts)
+
+
+def _replay_bytes(facts: Facts) -> int:
+    return facts.limits.replay_bytes if facts.free_bytes >= LOW_BYTES else 0
+
+
+def _keep_free_bytes(facts: Facts) -> int:
+    return min(KEEP_FREE_BYTES, facts.free_bytes // 2)
+
+
+def _is_expired(facts: Facts, last_ms: int, newer_bytes: int) -> bool:
+    """Are records beyond a limit of the log?"""
+    size_bytes, age_s = facts.limits.size_bytes, facts.limits.age_s
+    is_too_old = age_s is not None and last_ms + age_s * 1000 <= facts.now_ms
+    return is_too_old or (size_bytes is not None and newer_bytes >= size_bytes)
+
+
+def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
+    """Yield the segments that can only go together."""
+    first = 0
+    for after, segment in enumerate(segments, start=1):
+        if segment.is_boundary:
+            yield segments[first:after]
+            first = after
+
+
+# Drop ------------------------------------------------------------------------------------------
+
+
+def _drop(facts: Facts, result: Plan, *, is_held: bool) -> bool:
+    """Drop the oldest segments that may go. Return whether the next ones would, but for protected records."""
+    rest, starts = facts.log_bytes, dict[int, list[int]]()
+    last_purge = max(facts.purges, default=0)
+    for group in _groups(facts.front):
+        rest -= sum(segment.size for segment in group)
+        is_expired = not is_held and _is_expired(facts, max(segment.last_ms for segment in group), rest)
+        if is_expired and any(_protected(facts, segment) for segment in group):
+            return True
+        if is_expired:
+            for segment in group:
+                _expire(facts, segment, starts)
+        elif (rest < _replay_bytes(facts) and group[0].base > last_purge) or any(
+            _is_needed(facts, segment) for segment in group
+        ):
+            break
+        result.drop = Drop(group[-1].next_base, starts)
+    return False
+
+
+def _is_needed(facts: Facts, segment: Segment) -> bool:
+    return bool(_pinning(facts, segment)) or any(
+        topic.needs(run, segment.base, topic.archived.before or topic.archived)
+        for topic, run in facts.runs_of(segment)
+    )
+
+
+def _pinning(facts: Facts, segment: Segment) -> str:
+    """Return the name of a topic whose undo would end with the segment, at a feature level below 3."""
+    for topic in facts.topics.values() if facts.feature_level < 3 else ():
+        if topic.archived.before is not None and topic.archived.before.next_base < segment.next_base:
+            return topic.name
+    return ""
+
+
+def _protected(facts: Facts, segment: Segment) -> set[int]:
+    """Return the topics that need a segment, and that no limit of the log may take it from."""
+    return {
+        topic.topic_id
+        for topic, run in facts.runs_of(segment)
+        if (topic.settings.is_compacted and topic.needs(run, segment.base, topic.archived))
+        or (facts.feature_level >= 3 and topic.needs(run, segment.base, topic.archived.before))
+    }
+
+
+def _expire(facts: Facts, segment: Segment, starts: dict[int, list[int]]) -> None:
+    for topic, run in facts.runs_of(segment):
+        if topic.needs(run, segment.base, topic.archived):
+            starts.setdefault(topic.topic_id, [0] * len(topic.starts))[run.partition] = run.end
+
+
+# Trim ------------------------------------------------------------------------------------------
+
+
+def _trims(facts: Facts) -> dict[int, Sequence[int]]:
+    cutoff_ms = _size_cutoff_ms(facts)
+    trims: dict[int, Sequence[int]] = {}
+    for topic in facts.topics.values():
+        starts = [_start_by_own_limits(topic, partition) for partition in range(len(topic.starts))]
+        if topic.archived.files and not topic.settings.is_compacted and facts.limits.any:
+            starts = highest(starts, _starts_by_log_limits(facts, topic, cutoff_ms))
+        if any(new > old for new, old in zip(starts, topic.starts, strict=True)):
+            trims[topic.topic_id] = starts
+    return trims
+
+
+def _start_by_own_limits(topic: TopicFacts, partition: int) -> int:
+    settings, end = topic.settings, topic.ends[partition]
+    start = topic.starts[partition]
+    if settings.retention_records:
+        start = max(start, end - settings.retention_records)
+    if topic.young_from:
+        start = max(start, topic.young_from[partition])
+    shares = topic.shares[partition] if topic.shares else ()
+    rest = sum(size for size, _ in shares)
+    for size, share_end in shares:
+        rest -= size
+        if rest < settings.retention_bytes:
+            break
+        start = max(start, share_end)
+    return _if_worthwhile(start, topic.starts[partition], end)
+
+
+def _if_worthwhile(new: int, start: int, end: int) -> int:
+    return new if (new - start) * LEAST_PART >= end - start else start
+
+
+def _starts_by_log_limits(facts: Facts, topic: TopicFacts, cutoff_ms: float) -> Sequence[int]:
+    """Return the starts after the archived records that are beyond a limit of the log."""
+    starts: Sequence[int] = [
+        _if_worthwhile(min(young, end), start, end)
+        for young, start, end in zip(topic.log_young_from, topic.starts, topic.logged_from, strict=False)
+    ]
+    for file in map(facts.files.get, topic.archived.files):
+        if file is None or file.next_base > facts.log_start or file.last_ms >= cutoff_ms:
+            break
+        starts = highest(starts, file.ends)
+    return starts
+
+
+def _size_cutoff_ms(facts: Facts) -> float:
+    """Return a time such that the log's size limit is filled by records that are at least as new.
+
+    A file counts only when its segments are gone: until then its records would count twice.
+    """
+    limit, size = facts.limits.size_bytes, facts.log_bytes
+    if limit is None:
+        return -math.inf
+    if size >= limit:
+        return math.inf
+    sums = chain.from_iterable(
+        topic.archived.files for topic in facts.topics.values() if not topic.settings.is_compacted
+    )
+    files = [file for file in map(facts.files.get, sums) if file and file.next_base <= facts.log_start]
+    for file in sorted(files, key=lambda each: each.first_ms, reverse=True):
+        size += file.size
+        if size >= limit:
+            return file.first_ms
+    return -math.inf
+
+
+def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
+    """End an undo whose time is up, or give up the files that the topic's starts have passed."""
+    undo, is_level_3 = topic.archived.before, facts.feature_level >= 3
+    if undo is not None and (
+        undo.archived_ms + facts.limits.clean_undo_s * 1000 <= facts.now_ms
+        or (topic.hidden is not None and not is_level_3)
+    ):
+        result.settles.append(topic.topic_id)
+    elif (
+        topic.topic_id not in facts.busy
+        and (is_level_3 or (undo is None and not topic.settings.is_compacted))
+        and (smaller := layout.released(topic, facts.files)) is not None
+    ):
+        result.releases[topic.topic_id] = Rewrite(topic, smaller)
+
+
+# Compact ---------------------------------------------------------------------------------------
+
+
+def _compactions(facts: Facts, result: Plan) -> list[Rewrite]:
+    """Return one round of the compactions that are due, those first that have waited longest."""
+    compactions: list[Rewrite] = []
+    step_bytes = 0
+    topics = [topic for topic in facts.topics.values() if topic.backlog is not None and facts.now_ms]
+    for topic in sorted(topics, key=lambda each: each.archived.raft_index):
+        assert topic.backlog is not None
+        archived, settings = topic.archived, topic.settings
+        young_after_ms = (
+            facts.now_ms - settings.min_compaction_lag_ms if settings.min_compaction_lag_ms else 0
+        )
+        dirty_bytes, dirty_since_ms = _dirty(facts, topic, young_after_ms)
+        result.waiting_bytes += dirty_bytes
+        is_late = 0 < settings.max_compaction_lag_ms <= facts.now_ms - dirty_since_ms
+        kept_bytes = archived.size_bytes - archived.dirty_bytes if archived.alone_before else 0
+        is_due = dirty_bytes >= (1 if is_late else max(COMPACT_BYTES, kept_bytes // NEW_SHARE))
+        are_old = archived.alone_since_ms + settings.delete_retention_ms <= facts.now_ms
+        if not (is_due or (archived.tombstones and are_old)) or not _may_compact(
+            facts, topic, young_after_ms
+        ):
+            continue
+        whole = layout.compacted(topic, facts.files, topic.backlog.next_base)
+        if whole is None:
+            result.blockers.append(_corrupt(topic))
+        elif step_bytes < STEP_BYTES and len(compactions) < STEP_TOPICS and _is_free(facts, topic, result):
+            compaction = Compaction(young_after_ms, archived.alone_before if are_old else 0)
+            compactions.append(Rewrite(topic, whole, compaction=compaction))
+            step_bytes += archived.size_bytes + topic.backlog.size
+    return compactions
+
+
+def _dirty(facts: Facts, topic: TopicFacts, young_after_ms: int) -> tuple[int, int]:
+    """Return the size of the records that are ready for compaction, and the append time of the oldest."""
+    assert topic.backlog is not None
+    archived, (_, size, since_ms) = topic.archived, topic.backlog
+    if archived.alone_before and not archived.dirty_bytes:
+        return size, since_ms
+    files = [file for file in map(facts.files.get, archived.files) if file and file.last_ms]
+    if not files:
+        return size, since_ms
+    moved_bytes, moved_ms = archived.dirty_bytes, archived.dirty_since_ms
+    if not archived.alone_before:  # no compaction has covered any of them
+        moved_bytes, moved_ms = archived.size_bytes, min(file.first_ms for file in files)
+    # Moved records count when the older half is ready: else each pass would compact the few that just were.
+    if 0 < young_after_ms < (moved_ms + max(file.last_ms for file in files)) // 2:
+        return size, since_ms
+    return size + moved_bytes, moved_ms
+
+
+def _may_compact(facts: Facts, topic: TopicFacts, young_after_ms: int) -> bool:
+    if facts.feature_level >= 3:
+        return True
+    files = filter(None, map(facts.files.get, topic.archived.files))
+    return topic.hidden is None and not any(0 < young_after_ms < file.last_ms for file in files)
+
+
+def _is_free(facts: Facts, topic: TopicFacts, result: Plan) -> bool:
+    """May a rewrite begin? After a release the topic's facts are outdated."""
+    return topic.topic_id not in facts.resting and topic.topic_id not in result.releases
+
+
+def _corrupt(topic: TopicFacts) -> str:
+    return f"topic {topic.name}: an archive file is corrupt"
+
+
+# Move ------------------------------------------------------------------------------------------
+
+
+def _moves(facts: Facts, result: Plan, *, is_limit_waiting: bool) -> list[Rewrite]:
+    """Return one round of moves: for a purge, for disk space, or so that a limit of the log can apply."""
+    if facts.purges and facts.active_base <= min(facts.purges):
+        return []  # the segment has to end first, and then one round covers all
+    segments = _to_empty(facts, result)
+    only: set[int] | None = None
+    if is_limit_waiting and not segments:
+        segments = _fitting(facts, facts.front, result)
+        only = set().union(*(_protected(facts, segment) for segment in segments))
+    logged, undo_logged = _logged(facts, segments)
+    moves: list[Rewrite] = []
+    for topic in facts.topics.values():
+        is_wanted = only is None or topic.topic_id in only
+        own, undone = (each.get(topic.topic_id) if is_wanted else None for each in (logged, undo_logged))
+        move = _move(facts, topic, own, undone, result)
+        if move is not None and _is_free(facts, topic, result):
+            moves.append(move)
+            if len(moves) == STEP_TOPICS:
+                break
+    return moves
+
+
+def _move(
+    facts: Facts, topic: TopicFacts, logged: Logged | None, undo_logged: Logged | None, result: Plan
+) -> Rewrite | None:
+    archived, index = topic.archived, topic.hidden.raft_index if topic.hidden else 0
+    undo = archived.before if facts.feature_level >= 3 else None
+    if logged is None and layout.has_gap(topic, facts.files):
+        logged = Logged(archived.next_base, 0, 0)
+    moves_undo = undo is not None and (undo_logged is not None or undo.redacted_through < index)
+    if logged is None and archived.redacted_through >= index and not moves_undo:
+        return None
+    own = layout.moved(topic, archived, facts.files, logged)
+    undone = layout.moved(topic, undo, facts.files, undo_logged) if undo and moves_undo else None
+    if own is None or (moves_undo and undone is None):
+        result.blockers.append(_corrupt(topic))
+        return None
+    return Rewrite(topic, own, undone)
+
+
+def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
+    """Return the oldest segments that hold something to purge, or mostly bytes that no one needs."""
+    last_purge, worthwhile_base = max(facts.purges, default=0), _worthwhile_base(facts)
+    segments: list[Segment] = []
+    for group in _groups(facts.front):
+        is_purged = group[0].base <= last_purge
+        if not is_purged and group[-1].next_base > worthwhile_base:
+            break
+        if name := _pinning(facts, group[-1]):
+            if is_purged:
+                advice = "run `quorumlog cluster upgrade`"
+                result.blockers.append(f"topic {name}: its undo holds redacted or deleted records: {advice}")
+            break
+        segments += group
+    return _fitting(facts, segments, result)
+
+
+def _worthwhile_base(facts: Facts) -> int:
+    """Return up to which segment it pays to move what is needed; 0: nowhere."""
+    least_bytes = FREED_BYTES if facts.free_bytes >= LOW_BYTES else 1
+    most_bytes = facts.log_bytes - _replay_bytes(facts)
+    found = size = freed = 0
+    for each in facts.usage:
+        size += each.size
+        freed += each.size - each.needed
+        if size > most_bytes:
+            break
+        if freed >= least_bytes and 2 * freed >= size:
+            found = each.next_base
+    return found
+
+
+def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequence[Segment]:
+    """Return the first of these segments whose records fit into the free space."""
+    room = facts.free_bytes - _keep_free_bytes(facts)
+    count = 0
+    for group in _groups(segments):
+        size = sum(each.size for found in _logged(facts, group) for each in found.values())
+        if size > room:
+            if not count:
+                result.blockers.append(
+                    f"the disk has no room to move {size:,} bytes out of the oldest segment"
+                )
+            break
+        room -= size
+        count += len(group)
+    return segments[:count]
+
+
+def _logged(facts: Facts, segments: Sequence[Segment]) -> tuple[dict[int, Logged], dict[int, Logged]]:
+    """Return by topic id what the topics need of these segments, and what their undos need."""
+    logged, undo_logged = dict[int, Logged](), dict[int, Logged]()
+    for segment in segments:
+        nothing = Logged(segments[-1].next_base, 0, segment.first_ms)
+        for topic, run in facts.runs_of(segment):
+            for found, archived in ((logged, topic.archived), (undo_logged, topic.archived.before)):
+                if topic.needs(run, segment.base, archived):
+                    next_base, size, since_ms = found.get(run.topic_id, nothing)
+                    found[run.topic_id] = Logged(next_base, size + run.size, since_ms)
+    return logged, undo_logged

@@ -1,0 +1,60 @@
+"""Retention for scripts: the real planner over a log without topics, once a second at the leader."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import pairwise
+
+from quorumlog.node.cleaner import planner
+from quorumlog.node.cleaner.facts import Facts, Run, Segment, TopicFacts
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.entry import command_fragment
+from quorumlog.raft.base.errors import NotProposed
+from quorumlog.raft.base.proposal import Proposal
+from quorumlog.storage.errors import Damaged
+
+
+def start_at(base):
+    """Return the proposal that moves the log's start."""
+    operation = entry_pb2.Operation(move_log_start=entry_pb2.MoveLogStart(raft_index=base))
+    return Proposal(command_fragment(entry_pb2.Command(operations=[operation])))
+
+
+def plan_drops(node):
+    replica = node.consensus.replica
+    retention = replica.upkeep.retention
+    limits = node.cluster.retention if node.retention is None else node.retention
+    tick, in_flight = retention.tick, []
+
+    def tick_and_plan(now):
+        tick(now)
+        if in_flight or not replica.engine.has_taken_over:
+            return
+        drop = planner.plan(_facts(replica, limits)).drop
+        if drop is not None and retention.may_start_at(drop.base):
+            with suppress(NotProposed):
+                in_flight.append(
+                    replica.proposer.propose(start_at(drop.base), 10.0, lambda _: in_flight.clear())
+                )
+
+    retention.tick = tick_and_plan
+
+
+def _facts(replica, limits):
+    log, machine = replica.log, replica.site.machine
+    bases = [base for base in log.bases[:-1] if base >= machine.log_start] + [log.bases[-1]]
+    size = log.size_bytes - sum(log.size_of(base) for base in log.bases if base < bases[0])
+    facts = Facts(replica.upkeep.retention.time_ms, limits, 1, bases[0], bases[-1], size, 1 << 40)
+    facts.topics = {1: TopicFacts(1, "all", [0], [1])} if machine.is_read else {}
+    if planner.uses_segments(facts):
+        facts.front = front = []
+        with suppress(Damaged):
+            for base, next_base in pairwise(bases):
+                if not log.has_view(base):
+                    break
+                last_ms, has_state = log.open_view(base).last_append_time_ms, log.has_state(next_base)
+                front.append(
+                    Segment(base, next_base, log.size_of(base), 0, last_ms, [Run(1, 0, 1, 1)], has_state)
+                )
+                log.miss_state(next_base)
+    return facts
