@@ -1,4 +1,4 @@
-"""A follower behind the log's start keeps its archive files through a snapshot, and fetches only the others."""
+"""A follower behind the log's start keeps its archive files, and fetches only those that it lacks."""
 
 from __future__ import annotations
 
