@@ -1141,7 +1141,8 @@ class TopicAdmin(GroupAdmin):
         """Hide a record for good, such as a person's data. Raises UnknownTopic, InvalidRequest.
 
         No node that has heard of it serves the record any more, and its bytes leave the disks soon after. In
-        a compacted topic the older records of its key go, too. Backups and other topics may still have it.
+        a compacted topic the older records of its key go, too, and `undo_compaction` cannot return to an
+        earlier state any more. Backups and other topics may still have the record.
         """
         return self._thread.run(self._client.redact(name, partition, offset))
 

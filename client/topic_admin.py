@@ -172,7 +172,8 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
         """Hide a record for good, such as a person's data. Raises UnknownTopic, InvalidRequest.
 
         No node that has heard of it serves the record any more, and its bytes leave the disks soon after. In
-        a compacted topic the older records of its key go, too. Backups and other topics may still have it.
+        a compacted topic the older records of its key go, too, and `undo_compaction` cannot return to an
+        earlier state any more. Backups and other topics may still have the record.
         """
         number = arguments.partition_number(partition)
         where = arguments.whole_number("offset", offset, 0, arguments.OFFSET_MAX)

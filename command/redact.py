@@ -39,8 +39,8 @@ _MOST: Final = 2**63 - 1
 def redact(options: Options) -> int:
     """Hide a record for good: no one can read it any more, and its bytes leave the disks soon after.
 
-    In a compacted topic the older records of its key go, too. Exit code 1: a node has not heard of it yet,
-    and may still serve the record.
+    In a compacted topic the older records of its key go, too, and earlier compactions cannot be undone any
+    more. Exit code 1: a node has not heard of it yet, and may still serve the record.
     """
     place = f"{options.topic}/{options.partition} at {options.offset}"
     code = declined(options, f"redacting {place}", f"hide the record {place} for good")
@@ -49,6 +49,7 @@ def redact(options: Options) -> int:
 
 async def _redact(options: Options) -> int:
     async with client_of(options) as client:
+        archived = (await client.describe_topic(options.topic)).archived
         await client.redact(options.topic, options.partition, options.offset)
         late = await _late_nodes(client)
     where = {"topic": options.topic, "partition": options.partition, "offset": options.offset}
@@ -57,6 +58,8 @@ async def _redact(options: Options) -> int:
             place = f"{options.topic}/{options.partition}"
             say(f"{place}: no node serves the record at {options.offset} any more")
         note("copies may be in backups, in topics of dead letters, and wherever consumers have put them")
+    if archived is not None and archived.may_be_undone:
+        note(f"{options.topic}: its recent compactions cannot be undone any more")
     if late:
         complain(f"these nodes have not heard of it yet, and may still serve the record: {', '.join(late)}")
     return 1 if late else 0

@@ -84,6 +84,9 @@ class Part:
     def forget_topic(self, topic_id: int, context: Context) -> None:
         """A topic was deleted: remove all references to it."""
 
+    def reconfigure_topic(self, topic_id: int, context: Context) -> None:
+        """A topic's settings have changed."""
+
     def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """The starts of partitions of these topics have moved: let go of what is below them."""
 

@@ -264,10 +264,11 @@ class Topics(Part):
     def _check_settings(self, change: entry_pb2.ConfigureTopic, _context: Context) -> Topic | Refused:
         return self._by_id.get(change.topic_id) or unknown_id(change.topic_id)
 
-    def _configure(
-        self, change: entry_pb2.ConfigureTopic, topic: Topic, _context: Context
-    ) -> TopicConfigured:
-        topic.settings = topic.settings.changed(change.settings)
+    def _configure(self, change: entry_pb2.ConfigureTopic, topic: Topic, context: Context) -> TopicConfigured:
+        before, topic.settings = topic.settings, topic.settings.changed(change.settings)
+        if topic.settings != before:
+            for part in self._parts:
+                part.reconfigure_topic(topic.topic_id, context)
         return TopicConfigured(topic.topic_id)
 
     def _check_deletion(self, deletion: entry_pb2.DeleteTopic, _context: Context) -> Refused | None:

@@ -278,7 +278,9 @@ sum by (cluster, group) (
     Alert(
         "QuorumlogCleanerFails",
         "warning",
-        "sum by (cluster) (increase(quorumlog_cleaner_failures_total[1h])) > 5",
+        """\
+sum by (cluster) (increase(quorumlog_cleaner_failures_total[1h])) > 5
+or max by (cluster) (quorumlog_alarm{alarm="cleaner_blocked"}) > 0""",
         "",
         "Topics are not cleaned",
         "Compaction or retention of {{ $labels.cluster }} fails again and again, so its disks fill up.",

@@ -241,7 +241,9 @@ groups:
           description: '{{ $value | humanize }} jobs failed too often or became too old in the last 15 minutes.'
           runbook: 'docs/runbooks.md#quorumlogjobsgivenup'
       - alert: QuorumlogCleanerFails
-        expr: 'sum by (cluster) (increase(quorumlog_cleaner_failures_total[1h])) > 5'
+        expr: |-
+          sum by (cluster) (increase(quorumlog_cleaner_failures_total[1h])) > 5
+          or max by (cluster) (quorumlog_alarm{alarm="cleaner_blocked"}) > 0
         labels:
           severity: warning
         annotations:

@@ -8,6 +8,7 @@ from itertools import zip_longest
 from typing import Any, Final
 
 from quorumlog.machine.context import Context
+from quorumlog.machine.feature_level import FeatureLevel
 from quorumlog.machine.part import Handler, Part, Parts, Saved
 from quorumlog.machine.result import Refused, TopicArchived
 from quorumlog.machine.topics import Topics, unknown_id
@@ -27,6 +28,7 @@ class Archives(Part):
 
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]
+        self._level = parts[FeatureLevel]
         self.topics: dict[int, ArchivedTopic] = {}  # always this dictionary: storage reads it
         self._file_count = 0  # of all topics, without those of undos
 
@@ -69,6 +71,14 @@ class Archives(Part):
     def forget_topic(self, topic_id: int, context: Context) -> None:
         """See Part."""
         self._file_count -= len(self.topics.pop(topic_id, NOT_ARCHIVED).files)
+
+    def reconfigure_topic(self, topic_id: int, context: Context) -> None:
+        """See Part. The change may be a mistake, so an undo that is under way gets its whole time again."""
+        present = self.topics.get(topic_id)
+        if present is not None and present.before is not None and self._level.level >= 3:
+            self.topics[topic_id] = present._replace(
+                before=present.before._replace(archived_ms=context.time_ms)
+            )
 
     def save(self) -> Saved:
         """See Part."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from quorumlog.machine.archive.archives import MAX_FILES
+import pytest
+from quorumlog.machine.feature_level import FeatureLevel
 from quorumlog.machine.machine import LogMachine
 from quorumlog.machine.result import Refused, TopicArchived
 from quorumlog.proto import entry_pb2
@@ -168,3 +170,14 @@ def test_tombstones_that_were_too_young_do_not_stand_alone(node):
     node.one(compacted())
     node.one(archive(0, 9, 7, newest_only=True, young_from=6))
     assert archived(node).alone_before == 6
+
+
+@pytest.mark.parametrize(("level", "since_ms"), [(2, 1_000), (3, 5_000)])
+def test_a_change_of_settings_restarts_the_time_of_an_undo(node, level, since_ms):
+    node.machine.parts[FeatureLevel].level = level
+    node.one(compacted())
+    node.one(archive(0, 5, 7, newest_only=True))
+    change = entry_pb2.ConfigureTopic(topic_id=TOPIC, settings=entry_pb2.TopicSettings(delete_retention_ms=1))
+    for time_ms in (5_000, 9_000):  # the second changes nothing
+        node.one(((entry_pb2.Operation(configure_topic=change),), ()), time_ms=time_ms)
+        assert archived(node).before.archived_ms == since_ms
