@@ -253,7 +253,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="self._configurations.pop()",
         after="break",
         tests=_RAFT,
-        runs=Runs("members"),
+        runs=Runs("changes"),
     ),
     # Reads.
     Mutant(

@@ -104,7 +104,7 @@ MIXES: Final[Mapping[str, Weights]] = {
     "old-copies": {"old-copy": 3, "old-copy-of-the-witness": 4, "power": 1, "isolate-leader": 1, "kill": 3},
     "elections": {"late-candidate": 3, "depose-slow-leader": 3, "crash-at-vote": 1},
     "snapshots": {"fall-behind": 4, "disturb-snapshot": 3, "lag": 1},
-    "changes": {"race-changes": 2, "wipe-at-promotion": 3, "isolate-leader": 0.5},
+    "changes": {"race-changes": 2, "wipe-at-promotion": 3, "isolate-at-change": 1},
     "corruption": {
         "isolate-leader": 2,
         "exile-node": 1,
@@ -564,6 +564,15 @@ class Nemesis:
     def _do_race_changes(self) -> bool:
         """Two operators change the members at the same moment."""
         return self.operator.begin(self.operator.race())
+
+    def _do_isolate_at_change(self) -> bool:
+        """The leader is cut off while a change of members is in flight: a successor may truncate it."""
+
+        def is_changing(end: End, message: PeerMessage) -> bool:
+            changes = self.cluster.nodes[end.name].consensus.replica.changes
+            return message.HasField("append_entries") and changes.is_pending
+
+        return self._ambush(is_changing, lambda end: self._isolate_leader(self.random.uniform(0.3, 2.5)))
 
     def _do_wipe_at_promotion(self) -> bool:
         """A node is replaced. Its new disk dies while its promotion waits for the others' slow disks."""

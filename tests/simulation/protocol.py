@@ -4,7 +4,7 @@ A broken rule shows to clients only if further faults follow at the right moment
 once. The evidence is what the network has carried and what the simulated disks hold.
 
     elections   a node that hears a leader grants no pre-vote, and no vote unless that leader hands over
-    replies     a follower acknowledges entries only to the node that sent it entries in that term
+    replies     a follower acknowledges only durable entries, to the node that sent it entries in that term
     commits     a majority of the members, each by the data directory that the log names, has acknowledged a
                 committed entry; only committed entries are held against a directory
     members     a leader changes the members only when the change before is committed
@@ -109,6 +109,8 @@ class Protocol:
         matched[node.directory_id] = max(matched.get(node.directory_id, 0), reply.index)
         if message.term != arrived.append_term:
             return f"acknowledges entry {reply.index}, which was sent in term {arrived.append_term}"
+        if reply.index > node.consensus.log.durable_index:  # the runs have the sync policy `always`
+            return f"acknowledges entry {reply.index}, which is not durable"
         return None
 
     def _judge_commit(self, leader: Node, message: PeerMessage) -> str | None:
