@@ -29,6 +29,7 @@ ENTRIES_LATER: Final = 1 << 32
 PRODUCERS_LATER: Final = 1 << 32
 EPOCHS_LATER: Final = 1 << 16
 
+_RESTORES_LEVEL: Final = 3  # nodes of a lower feature level would forget where the topics ended
 _UINT32_MAX: Final = 2**32 - 1
 _DRAFT: Final = ".restoring"  # the directory without its records; it also marks a restore as unfinished
 _GROUP: Final = "group-0"
@@ -119,6 +120,9 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
     for topic_id, raft_index in rewrites:
         state.redactions.add(topic_id=topic_id, raft_index=raft_index, changes_key=True)
     state.deleted_before = state.deleted_ms = 0
+    for topic in state.topics:
+        topic.restores.add(raft_index=next_base, ends=[each.next_offset for each in topic.partitions])
+        state.feature_level = max(state.feature_level, _RESTORES_LEVEL)
     topics = {topic.topic_id: topic for topic in state.topics}
     for backed in backup.topics:
         if not backed.files:

@@ -14,7 +14,9 @@ commit under the old fence, and every later `save` of that one finds another fen
 stops a process that was taken for dead, whenever it wakes up.
 
 Only a seek of the group overrides a row. Its stamp lies between the fences before it and those after it, so
-the first claim after it finds a lower fence, and no later claim does.
+the first claim after it finds a lower fence, and no later claim does. A restore from a backup works the
+same way: the first claim after it lowers the row to where the restored partition ended, since the offsets
+from there on have new records.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from quorumlog.client.base.errors import GroupFenced, UnknownOption
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.group.options import Claim
-from quorumlog.client.consumer.group.partitions import SoughtClaim
+from quorumlog.client.consumer.group.partitions import DetailedClaim
 
 _TABLE: Final = "quorumlog_offsets"
 _COLUMNS: Final = (
@@ -41,6 +43,10 @@ _CREATE: Final = f"create table if not exists {{table}} ({_COLUMNS})"
 _CLAIM: Final = (
     "update {table} set next_offset = case when fence < ? then ? else next_offset end, fence = ? "
     f"where {_KEY} and source = ? and fence <= ?"
+)
+_REWIND: Final = (  # it locks the row even if the offset is not ahead yet
+    "update {table} set next_offset = case when next_offset > ? then ? else next_offset end "
+    f"where {_KEY} and fence < ?"
 )
 _FIND: Final = f"select next_offset, source from {{table}} where {_KEY}"
 _BEGIN: Final = (
@@ -68,8 +74,13 @@ class _Offsets:
 
     def _claiming(self, place: TopicPartition, claim: Claim) -> tuple[object, ...]:
         """Return the values of _CLAIM."""
-        sought_at = claim.sought_at if isinstance(claim, SoughtClaim) else 0
+        sought_at = claim.sought_at if isinstance(claim, DetailedClaim) else 0
         return sought_at, claim.offset, claim.fence, *self._row(place), claim.source, claim.fence
+
+    def _rewinding(self, place: TopicPartition, claim: Claim) -> list[tuple[object, ...]]:
+        """Return the values of _REWIND, for each restore."""
+        restored_ends = claim.restored_ends if isinstance(claim, DetailedClaim) else ()
+        return [(end, end, *self._row(place), fence) for fence, end in restored_ends]
 
     def _refused(self, place: TopicPartition) -> GroupFenced:
         """The transaction is undone for all its partitions, so a later save would skip records in them."""
@@ -133,6 +144,8 @@ class SqlOffsets(_Offsets):
 
     def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int:
         row, start = self._row(place), (claim.fence, claim.offset, claim.source)
+        for values in self._rewinding(place, claim):
+            self._execute(connection, _REWIND, *values)
         is_claimed = self._execute(connection, _CLAIM, *self._claiming(place, claim)).rowcount == 1
         found = self._execute(connection, _FIND, *row).fetchone()
         if found is None:
@@ -209,6 +222,8 @@ class AsyncpgOffsets(_Offsets):
 
     async def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int:
         row, start = self._row(place), (claim.fence, claim.offset, claim.source)
+        for values in self._rewinding(place, claim):
+            await connection.execute(self._sql(_REWIND), *values)
         done = await connection.execute(self._sql(_CLAIM), *self._claiming(place, claim))
         found = await connection.fetchrow(self._sql(_FIND), *row)
         if done == "UPDATE 1":

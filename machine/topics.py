@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from copy import deepcopy
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -98,6 +99,7 @@ class Topic:
     partitions: list[Partition]
     settings: TopicSettings = UNLIMITED
     thinned_at: int = 0  # raft index of the last entry that took out single records, or brought some back
+    restores: tuple[entry_pb2.RestoredEnds, ...] = ()  # only a restore writes them, into the first state
 
 
 class FrozenTopic(NamedTuple):
@@ -109,6 +111,7 @@ class FrozenTopic(NamedTuple):
     partitions: list[tuple[int, int]]  # start and next offset of each
     settings: TopicSettings
     thinned_at: int
+    restores: tuple[entry_pb2.RestoredEnds, ...]
 
     def to_state(self) -> entry_pb2.TopicState:
         """Return its form in a snapshot."""
@@ -122,6 +125,7 @@ class FrozenTopic(NamedTuple):
             created_ms=self.created_ms,
             settings=self.settings.to_state(),
             thinned_at=self.thinned_at,
+            restores=self.restores,
         )
 
 
@@ -242,6 +246,7 @@ class Topics(Part):
                 [(each.start_offset, each.next_offset) for each in topic.partitions],
                 topic.settings,
                 topic.thinned_at,
+                topic.restores,
             )
             for topic in self
         ]
@@ -294,6 +299,7 @@ class Topics(Part):
             topic.partitions = [Partition(each.start_offset, each.next_offset) for each in state.partitions]
             topic.settings = UNLIMITED.changed(state.settings)
             topic.thinned_at = state.thinned_at
+            topic.restores = tuple(map(deepcopy, state.restores))  # or they keep the whole snapshot alive
             self._add(topic)
 
     def thinned(self, topic_id: int, context: Context) -> None:

@@ -1096,7 +1096,14 @@ class MemberLeave(_message.Message):
     def __init__(self, keep: bool = ..., offsets: _Optional[_Iterable[_Union[GroupOffset, _Mapping]]] = ...) -> None: ...
 
 class GroupOffset(_message.Message):
-    __slots__ = ("topic", "topic_id", "partition", "offset", "granted_at", "metadata", "created_ms")
+    __slots__ = ("topic", "topic_id", "partition", "offset", "granted_at", "metadata", "created_ms", "restored_ends")
+    class RestoredEndsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -1104,6 +1111,7 @@ class GroupOffset(_message.Message):
     GRANTED_AT_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
     CREATED_MS_FIELD_NUMBER: _ClassVar[int]
+    RESTORED_ENDS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     topic_id: int
     partition: int
@@ -1111,7 +1119,8 @@ class GroupOffset(_message.Message):
     granted_at: int
     metadata: str
     created_ms: int
-    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., granted_at: _Optional[int] = ..., metadata: _Optional[str] = ..., created_ms: _Optional[int] = ...) -> None: ...
+    restored_ends: _containers.ScalarMap[int, int]
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., granted_at: _Optional[int] = ..., metadata: _Optional[str] = ..., created_ms: _Optional[int] = ..., restored_ends: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class GroupMessage(_message.Message):
     __slots__ = ("welcome", "alive", "give", "give_back", "lost", "committed", "jobs", "lost_jobs", "settled")

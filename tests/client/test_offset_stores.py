@@ -22,7 +22,7 @@ import pytest
 import quorumlog
 from quorumlog.client import AsyncpgOffsets, GroupFenced, Record, SqlOffsets, TopicPartition, UnknownOption
 from quorumlog.client.consumer.group.options import Claim
-from quorumlog.client.consumer.group.partitions import SoughtClaim
+from quorumlog.client.consumer.group.partitions import DetailedClaim
 from quorumlog.local.addresses import free_ports
 
 PLACE = TopicPartition("one", 0)
@@ -116,6 +116,18 @@ def test_offsets_belong_to_one_log_and_one_topic(connect: Connect) -> None:
         store.claim("billing", {PLACE: claim(3, "log/2")})
 
 
+def test_the_first_claim_after_a_restore_lowers_the_offset(connect: Connect) -> None:
+    store, restored = SqlOffsets(connect), DetailedClaim(20, 0, "log/1")
+    restored.restored_ends = ((10, 4),)
+    store.create_table()
+    store.claim("billing", {PLACE: claim(5)})
+    for resumed in (4, 8):
+        with closing(connect()) as database:
+            store.save(database, record(7))
+            database.commit()
+        assert store.claim("billing", {PLACE: restored}) == {PLACE: resumed}
+
+
 @pytest.mark.parametrize("table", ["a b", "a;drop", ""])
 def test_a_table_has_a_plain_name(table: str) -> None:
     with pytest.raises(UnknownOption):
@@ -184,9 +196,13 @@ async def test_the_same_with_asyncpg(postgres: str) -> None:
         await new.save(database, record(1), record(2))
         assert await new.claim("billing", {PLACE: claim(6)}) == {PLACE: 3}
         await new.save(database, record(5))
-        sought = SoughtClaim(8, 1, "log/1")
+        sought = DetailedClaim(8, 1, "log/1")
         sought.sought_at = 7
         assert await new.claim("billing", {PLACE: sought}) == {PLACE: 1}
+        await new.save(database, record(9))
+        restored = DetailedClaim(20, 1, "log/1")
+        restored.restored_ends = ((10, 4),)
+        assert await new.claim("billing", {PLACE: restored}) == {PLACE: 4}
         await asyncio.gather(*(AsyncpgOffsets(connect, "made_together").create_table() for _ in range(6)))
     finally:
         await database.close()

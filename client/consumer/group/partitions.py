@@ -37,10 +37,11 @@ _Grant = service_pb2.GroupOffset
 _Value = TypeVar("_Value")
 
 
-class SoughtClaim(Claim):
-    """A claim whose offset comes from a seek. It is still a tuple of three, for stores that unpack it."""
+class DetailedClaim(Claim):
+    """A claim with what overrides a stored offset. Still a tuple of three, for stores that unpack it."""
 
-    sought_at: int  # a stored offset whose fence is lower is older than the seek
+    sought_at: int = 0  # a stored offset whose fence is lower is older than a seek
+    restored_ends: tuple[tuple[int, int], ...] = ()  # fence and offset: see GroupOffset
 
 
 class MemberPartitions:
@@ -535,10 +536,10 @@ def _key(grant: _Grant) -> tuple[int, int, int]:
 
 
 def _claim_of(grant: _Grant) -> Claim:
-    claim = Claim(grant.granted_at, grant.offset, f"{grant.topic_id}/{grant.created_ms}")
+    claim = DetailedClaim(grant.granted_at, grant.offset, f"{grant.topic_id}/{grant.created_ms}")
+    claim.restored_ends = tuple(each for each in grant.restored_ends.items() if each[0] <= grant.granted_at)
     mark = _SOUGHT.fullmatch(grant.metadata)
     if mark is not None and int(mark[1]) <= grant.granted_at:
-        claim = SoughtClaim(*claim)
         claim.sought_at = int(mark[1])
     return claim
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from quorumlog.machine.context import STAMP_BITS
 from quorumlog.machine.group.group import Group
 from quorumlog.node.coordinator.coordinator import GIVE_BACK_S
 from quorumlog.node.raft_group.proposals import run_alone
@@ -116,6 +117,10 @@ class MemberPartitions:
                 granted_at=granted_at,
                 created_ms=topic.created_ms,
                 metadata=ownership.metadata.get(partition, ""),
+                restored_ends={
+                    each.raft_index << STAMP_BITS: each.ends[partition] if partition < len(each.ends) else 0
+                    for each in topic.restores
+                },
             )
             if self._told.get(place) != granted_at:
                 self._told[place] = granted_at
