@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence, Set
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
@@ -16,7 +17,7 @@ from quorumlog.backup.checker import is_intact
 from quorumlog.backup.index import FORMAT, Backup, BackupError, BackupFile, BackupTopic
 from quorumlog.backup.lock import Lock
 from quorumlog.backup.memory_files import MemoryFiles
-from quorumlog.backup.target import Target
+from quorumlog.backup.target import FILES_AT_ONCE, Target
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.archive.order import CondenseOrder
 from quorumlog.storage.archive.writer import ArchiveWriter
@@ -84,6 +85,7 @@ class BackupMaker:
         self._done = 0
         self._began_s = asyncio.get_running_loop().time()
         self._intact: set[str] = set()  # files in the target that this backup has checked or written
+        self._writes: deque[tuple[asyncio.Future[None], int]] = deque()  # in flight, with their sizes
         self._copied: dict[int, BackupTopic] = {}  # by the attempt before
         self._urgent: set[int] = set()  # topics that retention has overtaken: they are read first
 
@@ -162,7 +164,10 @@ class BackupMaker:
                 if now_s() - noted_s >= NOTE_S:
                     self._note(backup, copied)
                     noted_s = now_s()
+            while self._writes:
+                await self._writes.popleft()[0]
         except BaseException:
+            await asyncio.gather(*(write for write, _ in self._writes), return_exceptions=True)
             with suppress(BackupError, OSError):
                 self._note(backup, copied)
             raise
@@ -217,7 +222,12 @@ class BackupMaker:
                 is_needed = _overlap((file.starts, file_ends), (starts, ends))
                 has_trimmed = _overlap((file.starts, file_ends), (known.starts, clean))
                 grows = file is known.files[-1] and file.size < SMALL_BYTES and file_ends != ends
-                if is_needed and not has_trimmed and not grows and await self._is_there(file):
+                if (
+                    is_needed
+                    and not has_trimmed
+                    and not grows
+                    and await asyncio.to_thread(self._is_there, file)
+                ):
                     files += [*await self._read(topic, reached, file.starts, state.raft_index), file]
                     reached = file_ends
         files += await self._read(topic, reached, ends, state.raft_index)
@@ -266,16 +276,22 @@ class BackupMaker:
                 await asyncio.sleep(ahead_s)
 
     async def _put(self, file: BackupFile, content: bytearray) -> None:
-        """Copy a file to the target, unless it is there."""
-        if not await self._is_there(file):
-            await asyncio.to_thread(self._target.write, file.name, content)
+        """Begin to copy a file to the target, when few enough files and bytes are in flight."""
+        writes = self._writes
+        while len(writes) >= FILES_AT_ONCE or sum(size for _, size in writes) > SMALL_BYTES:
+            await writes.popleft()[0]
+        writes.append(
+            (asyncio.get_running_loop().run_in_executor(None, self._write, file, content), file.size)
+        )
+
+    def _write(self, file: BackupFile, content: bytearray) -> None:
+        if not self._is_there(file):
+            self._target.write(file.name, content)
             self._intact.add(file.name)
 
-    async def _is_there(self, file: BackupFile) -> bool:
+    def _is_there(self, file: BackupFile) -> bool:
         """Read a file in the target to its end, and say whether it is intact."""
-        if file.name in self._intact or await asyncio.to_thread(
-            is_intact, file, self._target.pieces(file.name)
-        ):
+        if file.name in self._intact or is_intact(file, self._target.pieces(file.name)):
             self._intact.add(file.name)
         return file.name in self._intact
 

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from hashlib import blake2b
+from itertools import accumulate
 from pathlib import Path
 from typing import Final
 
 from quorumlog.backup.checker import check_file, check_topics, is_intact
 from quorumlog.backup.index import Backup, BackupError
-from quorumlog.backup.target import Target, pieces_of, write_durably
+from quorumlog.backup.target import FILES_AT_ONCE, Target, pieces_of, write_durably
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.proto import entry_pb2
@@ -88,13 +90,20 @@ def _download(backup: Backup, target: Target, archive: Path, report: Callable[[i
     wanted = {Path(file.name).name: file for topic in backup.topics for file in topic.files}
     for left in [each for each in archive.iterdir() if each.name not in wanted]:  # of another backup
         left.unlink()
-    done = 0
-    for name, file in wanted.items():
+
+    def fetch(name: str) -> int:
+        file = wanted[name]
         if not is_intact(file, pieces_of(archive / name)):  # an earlier attempt may have brought it
             write_durably(archive / name, target.pieces(file.name))
             check_file(file, pieces_of(archive / name))
-        done += file.size
-        report(done, "")
+        return file.size
+
+    threads = ThreadPoolExecutor(FILES_AT_ONCE)
+    try:
+        for done in accumulate(threads.map(fetch, wanted)):
+            report(done, "")
+    finally:
+        threads.shutdown(cancel_futures=True)
     OsFiles().sync_directory(archive)
 
 

@@ -14,6 +14,7 @@ from quorumlog.proto.extras import require
 from quorumlog.storage.files import FileSystem, OsFiles, write_all
 
 S3: Final = "s3://"
+FILES_AT_ONCE: Final = 8  # so that small files share the wait for a sync or a round trip
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 _PIECE_BYTES: Final = 1 << 20
 _OS_FILES: Final = OsFiles()

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from bench.cases import (
+    backups,
     calls,
     compaction,
     consume,
@@ -79,6 +80,9 @@ CASES = (
     Case(("disk-after-compaction",), size.left, timeout_s=400),
     Case(("restart-many-files",), many_files.starts, timeout_s=300),
     Case(("planner-files", "planner-segments"), many_files.cleaned, timeout_s=600),
+    Case(
+        ("backup-topics", "backup-topics-verify", "backup-topics-restore"), backups.many_topics, timeout_s=900
+    ),
     Case(("join", "join-far"), joining.joins, timeout_s=7200),
     Case(("failover",), failover.killed, timeout_s=400),
     Case(("transfer",), failover.transferred, timeout_s=180),

@@ -310,6 +310,19 @@ async def test_a_power_cut_leaves_a_whole_backup_or_none(log, tmp_path):
     assert step > 10
 
 
+async def test_a_file_that_cannot_be_written_fails_the_backup(log, tmp_path):
+    class Full(DirectoryTarget):
+        def write(self, name, content):
+            if name.endswith(".data"):
+                raise OSError("no space")
+            super().write(name, content)
+
+    await fill(log, "orders", 4)
+    with pytest.raises(OSError, match="no space"):
+        await back_up(log, Full(tmp_path / "backups"))
+    assert backup_ids(Full(tmp_path / "backups")) == []
+
+
 async def test_only_the_owner_can_read_a_backup(log, target):
     await fill(log, "orders", 4)
     await back_up(log, target)

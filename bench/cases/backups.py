@@ -1,0 +1,70 @@
+"""Backups of very many small topics: their cost must follow the bytes, and grow no faster than the topics."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from bench.measure import Sample, Series
+from bench.result import Result
+from bench.run import Run, Sides
+from bench.sides import Ours
+
+_FEW: Final = 1_000
+_MANY: Final = 10_000
+_AT_ONCE: Final = 100
+_CASES: Final = ("backup-topics", "backup-topics-verify", "backup-topics-restore")
+
+
+async def many_topics(run: Run) -> Sequence[Result]:
+    """Measure a full backup, its check and its restore, with some topics and with ten times as many."""
+    async with run.ours(1) as ours:
+        await _add_topics(ours, _FEW)
+        few = await _measure(run, ours)
+        await _add_topics(ours, _MANY - _FEW)
+        many = await _measure(run, ours)
+        what = f"the command, with {_MANY:,} topics of 100 B in a local directory; peer: {_FEW:,} topics"
+        return [
+            run.result(case, "s", "lower", {ours.name: many[case], "few": few[case]}, Sides(ours), what)
+            for case in _CASES
+        ]
+
+
+async def _add_topics(ours: Ours, count: int) -> None:
+    async with ours.client.producer(enable_idempotence=False) as producer:
+
+        async def add() -> None:
+            await producer.send_many(await ours.target(), [bytes(50)] * 2)
+
+        for _ in range(count // _AT_ONCE):
+            await asyncio.gather(*(add() for _ in range(_AT_ONCE)))
+
+
+async def _measure(run: Run, ours: Ours) -> dict[str, Series]:
+    series = {case: Series() for case in _CASES}
+    for _ in range(run.repeats):
+        with run.new_directory() as directory:
+            place = directory / "backups"
+            commands: list[list[str | Path]] = [
+                ["backup", "create", place, "--servers", ",".join(await ours.addresses())],
+                ["backup", "verify", place],
+                ["restore", place, "--to", directory / "data"],
+            ]
+            for case, words in zip(_CASES, commands, strict=True):
+                series[case].add(await asyncio.to_thread(_timed, words))
+    return series
+
+
+def _timed(words: Sequence[str | Path]) -> Sample:
+    began_s = time.monotonic()
+    command = [sys.executable, "-m", "quorumlog.command.main", "--quiet", *words]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        _, status, usage = os.wait4(process.pid, 0)  # the largest memory of it and of its children
+    assert status == 0, words
+    return Sample(time.monotonic() - began_s, figures={"memory_mb": usage.ru_maxrss * 1024 / 1e6})
