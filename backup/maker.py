@@ -308,16 +308,13 @@ def _overlap(one: tuple[Sequence[int], Sequence[int]], other: tuple[Sequence[int
 def _compacted_or_deleted(state: entry_pb2.StateSnapshot, later: entry_pb2.StateSnapshot) -> Iterator[str]:
     """Yield the topics that perhaps lacked records when they were read, other than redacted ones.
 
-    A compaction takes out a record because of a later one, which the backup does not have. It moves
-    `thinned_at` as a redaction does, but only in a compacted topic, and it replaces the topic's files.
+    A compaction takes out a record because of a later one, which the backup does not have.
     """
     topics = {topic.topic_id: topic for topic in later.topics}
-    replaced = {each.topic_id: each for each in later.archived if each.raft_index > state.raft_index}
+    rewritten = {each.topic_id for each in later.archived if each.raft_index > state.raft_index}
     for topic in state.topics:
-        now, archived = topics.get(topic.topic_id), replaced.get(topic.topic_id)
-        if now is None:
+        now = topics.get(topic.topic_id)
+        if now is None or now.compacted_at != topic.compacted_at:
             yield topic.name
-        elif now.thinned_at != topic.thinned_at and archived is not None:
-            is_compacted = entry_pb2.CLEANUP_COMPACT in (topic.settings.cleanup, now.settings.cleanup)
-            if is_compacted or archived.HasField("before"):
-                yield topic.name
+        elif state.feature_level < 3 and now.thinned_at != topic.thinned_at and now.topic_id in rewritten:
+            yield topic.name  # such a log does not say whether that was a compaction

@@ -99,6 +99,7 @@ class Topic:
     partitions: list[Partition]
     settings: TopicSettings = UNLIMITED
     thinned_at: int = 0  # raft index of the last entry that took out single records, or brought some back
+    compacted_at: int = 0  # the same, without redactions
     restores: tuple[entry_pb2.RestoredEnds, ...] = ()  # only a restore writes them, into the first state
 
 
@@ -111,6 +112,7 @@ class FrozenTopic(NamedTuple):
     partitions: list[tuple[int, int]]  # start and next offset of each
     settings: TopicSettings
     thinned_at: int
+    compacted_at: int
     restores: tuple[entry_pb2.RestoredEnds, ...]
 
     def to_state(self) -> entry_pb2.TopicState:
@@ -125,6 +127,7 @@ class FrozenTopic(NamedTuple):
             created_ms=self.created_ms,
             settings=self.settings.to_state(),
             thinned_at=self.thinned_at,
+            compacted_at=self.compacted_at,
             restores=self.restores,
         )
 
@@ -246,6 +249,7 @@ class Topics(Part):
                 [(each.start_offset, each.next_offset) for each in topic.partitions],
                 topic.settings,
                 topic.thinned_at,
+                topic.compacted_at,
                 topic.restores,
             )
             for topic in self
@@ -298,12 +302,14 @@ class Topics(Part):
             topic = before.get(state.topic_id) or Topic(state.topic_id, state.name, state.created_ms, [])
             topic.partitions = [Partition(each.start_offset, each.next_offset) for each in state.partitions]
             topic.settings = UNLIMITED.changed(state.settings)
-            topic.thinned_at = state.thinned_at
+            topic.thinned_at, topic.compacted_at = state.thinned_at, state.compacted_at
             topic.restores = tuple(map(deepcopy, state.restores))  # or they keep the whole snapshot alive
             self._add(topic)
 
     def thinned(self, topic_id: int, context: Context) -> None:
         """Single records of a topic were taken out, or some are back."""
+        for part in self._parts:
+            part.thin_topic(topic_id, context)
         self._by_id[topic_id].thinned_at = context.raft_index
 
     def move_starts(self, starts: Iterable[entry_pb2.TopicStart]) -> None:

@@ -24,7 +24,7 @@ from quorumlog.client import ProducerRecord
 from quorumlog.node.raft_group import backup_leases
 from tests.backup.test_backup import back_up, content, fill, log, silent, target
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, stays
 
 __all__ = ["log", "target"]
 
@@ -103,16 +103,47 @@ async def test_a_backup_without_a_lease_says_why_it_moves_on(log, target, monkey
     assert ["the leader did not hold them" in each for each in warnings] == [True]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_redactions_do_not_keep_a_backup_from_ending(log, target, cleanup):
     await log.create_topic("orders", 2, cleanup=cleanup)
     await fill(log, "orders", 10)
     expected, offsets = await content(log), iter(range(2, 5))
     del expected["orders", 1, 2]
-    backup = await BackupMaker(
-        During(log, lambda: log.redact("orders", 1, next(offsets))), target, 0, silent
-    ).make()
+    redactions = log._node._parts.raft_group.machine.redactions
+
+    async def redact():
+        await log.redact("orders", 1, next(offsets))
+        await asyncio.to_thread(eventually, lambda: not redactions.topics, "the topic is rewritten")
+
+    backup = await BackupMaker(During(log, redact), target, 0, silent).make()
     assert await restored(target, backup) == expected
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_leased", [True, False])
+async def test_a_compaction_takes_no_record_from_a_backup(log, target, monkeypatch, is_leased):
+    """It waits for the lease. Without one, the backup moves to a state that has the newer records."""
+    monkeypatch.setattr(backup_leases, "HOLD_S_MAX", 3600 * is_leased)
+    machine, warnings = log._node._parts.raft_group.machine, []
+    await log.create_topic("orders", 2, cleanup="compact")
+    await fill(log, "orders", 10)
+    expected = await content(log)
+
+    async def replace_all_keys():
+        if not warnings:
+            await fill(log, "orders", 42)
+            await log.alter_topic("orders", config={"max_compaction_lag_ms": 1})
+            topic = machine.topics.named("orders")
+            if is_leased:
+                await asyncio.to_thread(stays, lambda: not topic.compacted_at, "it is not compacted", 4)
+            else:
+                await asyncio.to_thread(eventually, lambda: topic.compacted_at, "it is compacted")
+                await log.alter_topic("orders", cleanup="delete")
+
+    backup = await BackupMaker(During(log, replace_all_keys), target, 0, silent, warn=warnings.append).make()
+    assert len(warnings) == (not is_leased)
+    assert await restored(target, backup) == (expected if is_leased else await content(log))
 
 
 @pytest.mark.parametrize("is_incremental", [False, True])
