@@ -527,7 +527,7 @@ OURS: Final[Sequence[Mutant]] = (
     Mutant(
         name="a-time-that-falls",
         path="raft/replication/proposer.py",
-        function="Proposer._entry_of",
+        function="Proposer._draft_of",
         before="max(self._wall_clock_ms(), self._machine.time_ms, self._entry_time_ms)",
         after="self._wall_clock_ms()",
         tests=("tests/raft/test_planted.py",),
