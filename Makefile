@@ -28,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PACKAGES := proto storage raft machine node client local command embedded backup testing
 
 .PHONY: help setup run test test-python test-pythons test-plain operate chaos simulate bench soak compare check docs format lint types imports generated proto sync monitoring links clean coverage fuzz promises mutants test-hosts test-kubernetes
-.PHONY: test-integration test-all release test-languages workers
+.PHONY: test-integration test-all release test-languages workers model
 
 help:
 	@echo 'make run [INPUT=file] [ONCE=1]   start three nodes, and test them with real input'
@@ -52,6 +52,7 @@ help:
 	@echo 'make fuzz [SECONDS=60] [SEED=N]   feed malformed bytes to every decoder'
 	@echo 'make mutants [ONLY=name,...] [BY=tests|runs] [MINUTES=N]   plant bugs; the tests must find each'
 	@echo 'make promises [SECONDS=60] [SEED=N] [ONLY=test]   check the guarantees with random calls and faults'
+	@echo 'make model [RUNS=2000] [SEED=N]   check retention, compaction, redaction, keys and backups against a model'
 	@echo 'make workers [PROGRAMS=2000] [FROM=0]   run generated worker programs; none may lose, repeat or stall'
 	@echo 'make test-languages              run the example clients in Go, Rust and Node, and grpcurl'
 	@echo 'make release [BASE=image]        build sdist, wheel, image, SBOM and checksums in dist/; publishes nothing'
@@ -159,6 +160,10 @@ promises: export QUORUMLOG_PROMISES_SEED = $(or $(SEED),$(shell $(BIN)/python -c
 promises: export QUORUMLOG_PROMISES_SECONDS = $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 promises: setup
 	@$(BIN)/python -m pytest tests/promises -p no:cacheprovider $(if $(ONLY),-k '$(ONLY)')
+
+# Random runs of retention, compaction, redaction, keys and backups together; the last line is JSON.
+model: setup
+	@$(BIN)/python -m tests.model --runs $(or $(RUNS),2000) $(if $(SEED),--seed $(SEED))
 
 # Worker programs generated from seeds, against a real node; the last line is JSON.
 workers: setup

@@ -1,0 +1,41 @@
+"""Runs: lets hypothesis draw runs of the model, and counts them."""
+
+from __future__ import annotations
+
+import sys
+
+from hypothesis import HealthCheck, Phase, seed, settings
+from hypothesis.stateful import run_state_machine_as_test
+
+from tests.model.machine import LogModel
+
+STEPS_MAX = 30
+
+
+class Runs:
+    def __init__(self):
+        self.passed = 0  # before the first failure
+        self._has_failed = False
+
+    def run(self, count, from_seed, *, shrinks=True):
+        """Raises the failure of a run, with its steps as a note."""
+        runs = self
+
+        @seed(from_seed)
+        class Counted(LogModel):
+            def teardown(self):
+                error = sys.exception()
+                runs._has_failed |= isinstance(error, Exception)
+                runs.passed += error is None and not runs._has_failed
+                super().teardown()
+
+        options = settings(
+            max_examples=count,
+            stateful_step_count=STEPS_MAX,
+            phases=[Phase.generate, Phase.shrink] if shrinks else [Phase.generate],
+            suppress_health_check=list(HealthCheck),
+            report_multiple_bugs=False,
+            deadline=None,
+            database=None,
+        )
+        run_state_machine_as_test(Counted, settings=options)
