@@ -61,7 +61,7 @@ class Appends(Part):
         context.view.add(append.topic_id, append.partition, row)
         partition.next_offset += batch.span
         if row.flags & ROW_ENCRYPTED:
-            self._current_key.key_id = batch.key_id
+            self._current_key.appended(batch.key_id)
         if batch.producer_id:
             self._producers.record_append(_sequenced(append), appended)
         key = append.topic_id, append.partition

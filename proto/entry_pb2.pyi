@@ -193,7 +193,7 @@ class TopicSettings(_message.Message):
     def __init__(self, retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., retention_records: _Optional[int] = ..., cleanup: _Optional[_Union[Cleanup, str]] = ..., min_compaction_lag_ms: _Optional[int] = ..., max_compaction_lag_ms: _Optional[int] = ..., delete_retention_ms: _Optional[int] = ..., max_record_bytes: _Optional[int] = ..., key_guards: bool = ...) -> None: ...
 
 class ArchiveTopic(_message.Message):
-    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from")
+    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
     NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
@@ -210,6 +210,7 @@ class ArchiveTopic(_message.Message):
     DIRTY_BYTES_FIELD_NUMBER: _ClassVar[int]
     DIRTY_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     YOUNG_FROM_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_WRITTEN_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     replaces: int
     next_base: int
@@ -226,7 +227,8 @@ class ArchiveTopic(_message.Message):
     dirty_bytes: int
     dirty_since_ms: int
     young_from: int
-    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., keeps_undo: bool = ..., undo: _Optional[_Union[UndoFiles, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., young_from: _Optional[int] = ...) -> None: ...
+    records_written: int
+    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., keeps_undo: bool = ..., undo: _Optional[_Union[UndoFiles, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., young_from: _Optional[int] = ..., records_written: _Optional[int] = ...) -> None: ...
 
 class UndoFiles(_message.Message):
     __slots__ = ("next_base", "files", "sizes", "redacted_through", "dirty_bytes", "dirty_since_ms")
@@ -734,7 +736,7 @@ class Member(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., peer_address: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., learner: bool = ..., number: _Optional[int] = ...) -> None: ...
 
 class StateSnapshot(_message.Message):
-    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "users", "previous_state_bytes")
+    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes")
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
@@ -755,6 +757,7 @@ class StateSnapshot(_message.Message):
     GRANTS_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     KEY_ID_FIELD_NUMBER: _ClassVar[int]
+    KEY_COUNTS_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
     PREVIOUS_STATE_BYTES_FIELD_NUMBER: _ClassVar[int]
     raft_index: int
@@ -777,9 +780,10 @@ class StateSnapshot(_message.Message):
     grants: _containers.RepeatedCompositeFieldContainer[Grant]
     roles: _containers.RepeatedCompositeFieldContainer[NamedRole]
     key_id: int
+    key_counts: _containers.RepeatedCompositeFieldContainer[KeyCount]
     users: _containers.RepeatedCompositeFieldContainer[User]
     previous_state_bytes: int
-    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ...) -> None: ...
+    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ...) -> None: ...
 
 class TopicState(_message.Message):
     __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores")
@@ -838,6 +842,14 @@ class RedactedPartition(_message.Message):
     partition: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class KeyCount(_message.Message):
+    __slots__ = ("key_id", "encryptions")
+    KEY_ID_FIELD_NUMBER: _ClassVar[int]
+    ENCRYPTIONS_FIELD_NUMBER: _ClassVar[int]
+    key_id: int
+    encryptions: int
+    def __init__(self, key_id: _Optional[int] = ..., encryptions: _Optional[int] = ...) -> None: ...
 
 class ArchivedTopicState(_message.Message):
     __slots__ = ("topic_id", "raft_index", "next_base", "files", "sizes", "records", "tombstones", "alone_before", "alone_since", "alone_since_ms", "deletes_gone", "deletes_since", "archived_ms", "redacted_through", "before", "dirty_bytes", "dirty_since_ms")

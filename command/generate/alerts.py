@@ -133,6 +133,22 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "It stores its copies, but it can neither serve new records nor lead.",
     ),
     Alert(
+        "QuorumlogKeyNotShared",
+        "warning",
+        'quorumlog_alarm{alarm="key_not_shared"} == 1',
+        "1m",
+        "{{ $labels.instance }} cannot begin to encrypt",
+        "A member lacks the key or does not respond. New records are refused, or stored plain.",
+    ),
+    Alert(
+        "QuorumlogKeyRotationDue",
+        "warning",
+        'max by (cluster) (quorumlog_alarm{alarm="key_rotation_due"}) == 1',
+        "1m",
+        "The encryption key is due for rotation",
+        "It has used a quarter of the encryptions that are safe with one key.",
+    ),
+    Alert(
         "QuorumlogLeaderChanges",
         "warning",
         "max by (cluster) (increase(quorumlog_leader_changes_total[15m])) > 3",

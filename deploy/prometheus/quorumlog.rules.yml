@@ -90,6 +90,24 @@ groups:
           summary: '{{ $labels.instance }} lacks the encryption key'
           description: 'It stores its copies, but it can neither serve new records nor lead.'
           runbook: 'docs/runbooks.md#quorumlogkeymissing'
+      - alert: QuorumlogKeyNotShared
+        expr: 'quorumlog_alarm{alarm="key_not_shared"} == 1'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} cannot begin to encrypt'
+          description: 'A member lacks the key or does not respond. New records are refused, or stored plain.'
+          runbook: 'docs/runbooks.md#quorumlogkeynotshared'
+      - alert: QuorumlogKeyRotationDue
+        expr: 'max by (cluster) (quorumlog_alarm{alarm="key_rotation_due"}) == 1'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The encryption key is due for rotation
+          description: It has used a quarter of the encryptions that are safe with one key.
+          runbook: 'docs/runbooks.md#quorumlogkeyrotationdue'
       - alert: QuorumlogLeaderChanges
         expr: 'max by (cluster) (increase(quorumlog_leader_changes_total[15m])) > 3'
         labels:

@@ -68,6 +68,22 @@ tests:
       - {eval_time: 5m, expr: *firing}
       - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogKeyMissing", cluster="orders", instance="n1"}', value: 1}]}
       - {eval_time: 16m, expr: *firing}
+  - name: QuorumlogKeyNotShared
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_alarm{cluster="orders", instance="n1", alarm="key_not_shared"}', values: '0x4 1x9 0x9'}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogKeyNotShared", cluster="orders", instance="n1"}', value: 1}]}
+      - {eval_time: 16m, expr: *firing}
+  - name: QuorumlogKeyRotationDue
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_alarm{cluster="orders", instance="n1", alarm="key_rotation_due"}', values: '0x4 1x9 0x9'}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogKeyRotationDue", cluster="orders"}', value: 1}]}
+      - {eval_time: 16m, expr: *firing}
   - name: QuorumlogLeaderChanges
     interval: 1m
     input_series:

@@ -17,7 +17,9 @@ from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 
 MAX_FILES: Final = 65_536  # of all topics: 20 bytes each in every state
-_LEVEL_3: Final = dict.fromkeys(("keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from"), 3)
+_LEVEL_3: Final = dict.fromkeys(
+    ("keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written"), 3
+)
 
 
 class Archives(Part):
@@ -31,6 +33,7 @@ class Archives(Part):
         self._level = parts[FeatureLevel]
         self.topics: dict[int, ArchivedTopic] = {}  # always this dictionary: storage reads it
         self._file_count = 0  # of all topics, without those of undos
+        self.on_written: Callable[[int], None] = lambda records: None  # CurrentKey counts them
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
@@ -149,6 +152,7 @@ class Archives(Part):
             if present.before is not None and change.HasField("undo"):
                 archived = archived._replace(before=_moved(present.before, change.undo))
         self._put(change.topic_id, archived)
+        self.on_written(change.records_written)
         return TopicArchived(change.topic_id)
 
     def _check_settling(self, change: entry_pb2.SettleArchive, _context: Context) -> ArchivedTopic | Refused:

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
+from quorumlog.machine.archive.archives import Archives
 from quorumlog.machine.archive.redactions import Redactions
 from quorumlog.machine.context import Context
+from quorumlog.machine.feature_level import FeatureLevel
 from quorumlog.machine.part import Handler, Part, Parts, Saved
 from quorumlog.machine.result import KeyChosen
+from quorumlog.machine.topics import Topics
 from quorumlog.proto import entry_pb2
+
+COUNTING_LEVEL: Final = 3
+MAX_KEYS: Final = 1_000  # whose counts are kept: a dozen bytes each in every state
 
 
 class CurrentKey(Part):
@@ -19,11 +25,34 @@ class CurrentKey(Part):
     - Without a UseKey, the first encrypted batch decides. From then on no leader can append a plain record.
     - After a UseKey, every appended batch has that key: see Appends. So a rewrite of all earlier entries
       leaves no record that needs an older key.
+    - Encryptions are counted per key, so a key that is used again resumes its count.
     """
 
     def __init__(self, parts: Parts) -> None:
         self._redactions = parts[Redactions]
+        self._topics = parts[Topics]
+        self._level = parts[FeatureLevel]
         self.key_id: int | None = None  # 0: encryption was turned off; None: no entry has decided yet
+        self._counts: dict[int, int] = {}  # by key, the one that was chosen last at the end
+        parts[Archives].on_written = self._count
+
+    @property
+    def encryptions(self) -> int:
+        """How many batches of the log and of archive files the key has encrypted, at most.
+
+        A key from before COUNTING_LEVEL begins with one for each offset of the present topics.
+        """
+        if not self.key_id:
+            return 0
+        if self.key_id in self._counts:
+            return self._counts[self.key_id]
+        return sum(partition.next_offset for topic in self._topics for partition in topic.partitions)
+
+    def appended(self, key_id: int) -> None:
+        """A batch with this key was appended."""
+        if self.key_id is None:
+            self._choose(key_id)
+        self._count(1)
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
@@ -31,20 +60,40 @@ class CurrentKey(Part):
 
     def save(self) -> Saved:
         """See Part."""
-        return partial(_write, self.key_id)
+        return partial(_write, self.key_id, dict(self._counts))
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
         """See Part."""
-        return partial(setattr, self, "key_id", snapshot.key_id if snapshot.HasField("key_id") else None)
+        counts = {each.key_id: each.encryptions for each in snapshot.key_counts}
+        return partial(self._adopt, snapshot.key_id if snapshot.HasField("key_id") else None, counts)
+
+    def _adopt(self, key_id: int | None, counts: dict[int, int]) -> None:
+        self.key_id, self._counts = key_id, counts
 
     def _use(self, use: entry_pb2.UseKey, _finding: None, context: Context) -> KeyChosen:
-        self.key_id = use.key_id
+        self._count(0)  # the estimate of a key from before COUNTING_LEVEL stays with that key
+        self._choose(use.key_id)
         if use.rewrite:
             self._redactions.rewrite_all(context)
-        return KeyChosen(self.key_id)
+        return KeyChosen(use.key_id)
+
+    def _choose(self, key_id: int) -> None:
+        self.key_id = key_id
+        if key_id and self._level.level >= COUNTING_LEVEL:
+            self._counts[key_id] = self._counts.pop(key_id, 0)
+            if len(self._counts) > MAX_KEYS:
+                del self._counts[next(iter(self._counts))]
+
+    def _count(self, encryptions: int) -> None:
+        if self.key_id and self._level.level >= COUNTING_LEVEL:
+            self._counts[self.key_id] = self.encryptions + encryptions
 
 
-def _write(key_id: int | None, snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:
+def _write(
+    key_id: int | None, counts: Mapping[int, int], snapshot: entry_pb2.StateSnapshot
+) -> Iterable[bytes]:
     if key_id is not None:
         snapshot.key_id = key_id
+    for each, encryptions in counts.items():
+        snapshot.key_counts.add(key_id=each, encryptions=encryptions)
     return ()

@@ -172,6 +172,7 @@ class Rewriter:
             change.young_from = result.young_from
         if self._machine.feature_level >= 3:
             change.keeps_undo = rewrite.compaction is None
+            change.records_written = sum(each.records for each in condensed)
         else:
             change.dirty_bytes = change.dirty_since_ms = 0
         return change

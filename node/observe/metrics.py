@@ -176,6 +176,8 @@ class Metrics:
         yield gauge(
             "redacted_records", "Redacted records whose bytes may still be on a disk.", [({}, hidden)]
         )
+        encryptions = self._machine.current_key.encryptions
+        yield gauge("key_encryptions", "Batches encrypted with the key in use, at most.", [({}, encryptions)])
         yield gauge(
             "archive_files",
             "Files with older records of single topics.",

@@ -17,6 +17,9 @@ logger = logging.getLogger(__name__)
 
 LOOK_S: Final = 1.0
 _TIMEOUT_S: Final = 3.0
+# A quarter of the 2**32 that NIST SP 800-38D allows for random nonces. The rest is time to react, and a
+# margin for the encryptions that no entry counts: of refused and repeated batches, and of abandoned files.
+ROTATE_AT: Final = 1 << 30
 
 
 class KeyWatch:
@@ -67,6 +70,9 @@ class KeyWatch:
         problem = f"the cluster encrypts with key {key_id}, which this node lacks"
         self._consensus.set_alarm(Alarm.KEY_MISSING, problem if lacks_key else "")
         self._consensus.set_alarm(Alarm.KEY_NOT_SHARED, self._encryption.why_not_first)
+        count = self._raft_group.machine.current_key.encryptions
+        problem = f"key {key_id} has encrypted up to {count} batches: rotate it"
+        self._consensus.set_alarm(Alarm.KEY_ROTATION_DUE, problem if count >= ROTATE_AT else "")
         if lacks_key and self._consensus.is_leader:
             await self._hand_over(key_id)
 

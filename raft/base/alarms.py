@@ -30,6 +30,7 @@ class Alarm(enum.StrEnum):
     CLEANER_BLOCKED = "CLEANER_BLOCKED"  # the leader cannot delete what it should; the cause follows
     KEY_MISSING = "KEY_MISSING"  # the node lacks the key that encrypts new records
     KEY_NOT_SHARED = "KEY_NOT_SHARED"  # encryption cannot begin: a member may lack the leader's first key
+    KEY_ROTATION_DUE = "KEY_ROTATION_DUE"  # the key has used a quarter of the encryptions that are safe
 
 
 class Alarms:

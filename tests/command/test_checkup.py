@@ -166,6 +166,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
         (with_n2(leader_id="n3"), "leader", "", "warning", "n2 follows n3", "run this again"),
         (replace(WELL, status=UNSAFE), "sync policy", "", "warning", "os", "always"),
         (with_n2(alarms=("DISK_FULL",)), "alarm", "n2", "failed", "DISK_FULL", "free space"),
+        (with_n2(alarms=("KEY_ROTATION_DUE",)), "alarm", "n2", "warning", "KEY_ROTATION_DUE", "key use"),
         (with_n2(not_voting="empty"), "state", "n2", "failed", "empty", "cluster add"),
         (with_node(LEARNER), "state", "n3", "warning", "learner: it has no vote", ""),
         (with_node(REFUSED), "replication", "n2", "failed", "not a member", "remove it"),

@@ -21,6 +21,7 @@ from quorumlog.node.config import key_source
 from quorumlog.node.config.key_source import KeyCommand, KeyFile
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.security import key_watch
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import decode_batch, encode_values
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
@@ -140,7 +141,7 @@ async def test_a_rewrite_encrypts_old_records_and_retires_keys(
         await log.use_key("none", rewrite=True)
         await rewritten(log)
     async with quorumlog.open_async(path) as log:
-        assert await values(log, "t") == [SECRET] * (2 if cleanup == "compact" else 3)
+        assert await values(log, "t") == [SECRET] * 3
 
 
 async def test_a_rewrite_goes_on_after_a_restore(
@@ -160,6 +161,32 @@ async def test_a_rewrite_goes_on_after_a_restore(
     write_keys(Path(keys), NEW)
     async with quorumlog.open_async(tmp_path / "restored", settings=settings) as log:
         assert await values(log, "t") == [SECRET]
+
+
+@pytest.mark.integration
+async def test_an_alarm_asks_for_a_rotation_until_it_has_happened(
+    tmp_path: Path, keys: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
+    monkeypatch.setattr(key_watch, "LOOK_S", 0.02)
+    monkeypatch.setattr(key_watch, "ROTATE_AT", 4)
+
+    async def alarms_become(*expected: str) -> None:
+        async with asyncio.timeout(30):
+            while (await log.status()).nodes[0].alarms != expected:  # noqa: ASYNC110 - only the status tells
+                await asyncio.sleep(0.02)
+
+    settings = {"encryption.key_file": keys}
+    async with quorumlog.open_async(tmp_path / "log", settings=settings) as log, log.producer() as producer:
+        await log.create_topic("t")
+        for _ in range(2):
+            await producer.send("t", SECRET)
+        await log.use_key(id_of(OLD), rewrite=True)  # encrypts both again
+        await rewritten(log)
+    async with quorumlog.open_async(tmp_path / "log", settings=settings) as log:
+        await alarms_become("KEY_ROTATION_DUE")
+        await log.use_key(id_of(NEW))
+        await alarms_become()
 
 
 async def test_a_node_without_the_key_neither_serves_nor_stores(node: LocalNode, keys: str) -> None:
