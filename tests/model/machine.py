@@ -154,7 +154,7 @@ class LogModel(RuleBasedStateMachine):
     async def alter(self, which, change):
         topic = self._topic(which)
         await self.log.alter_topic(topic.name, **_options(change))
-        topic.settings.change(change, self.world.now_ms)
+        self.oracle.alter(topic, change, self.world.now_ms)
 
     @step(has_topics, which=ANY, where=ANY, before=ANY)
     async def trim(self, which, where, before):

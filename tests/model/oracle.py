@@ -165,7 +165,15 @@ class Oracle:
         if topic.is_compacted and record.is_present:
             for each in (record, *partition.same_key(record)[0]):
                 each.is_redacted = each.is_key_redacted = True
+        if record.offset == partition.start - 1:  # the way to remove trimmed bytes at once
+            for each in partition.records[: record.offset]:
+                each.is_redacted = True
         topic.end_undo()
+
+    def alter(self, topic, change, now_ms):
+        for record in self.undoable(topic, now_ms):
+            record.undo_ms = now_ms
+        topic.settings.change(change, now_ms)
 
     def delete(self, topic, now_ms):
         topic.deleted_ms = now_ms
