@@ -11,7 +11,7 @@ from quorumlog.node.raft_group.reader import Place, bounded_bytes
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
 from quorumlog.node.raft_group.session import raft_index_after, token_at
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, parse
-from quorumlog.node.service.rights import require_topic
+from quorumlog.node.service.rights import is_restricted_in, require_job_topics, require_topic
 from quorumlog.node.service.throttle import READING, Throttle
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -61,6 +61,9 @@ class FetchService:
                     throttled_ms = await self._throttle.allow(call.owner, READING, selected.size)
                 await call.reserve(selected.size)
                 message = await self._reader.message(selected, as_stored=request.as_stored)
+                if is_restricted_in(call.caller, place.topic):
+                    plain = await self._reader.message(selected) if request.as_stored else message
+                    require_job_topics(call.caller, service_pb2.FetchResponse.FromString(plain).batches)
                 selected.count()
                 return _held_back(message, throttled_ms)
             self._check_running()

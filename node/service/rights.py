@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from google.protobuf.message import Message
 
+from quorumlog.machine.group.group import Group
 from quorumlog.machine.machine import LogMachine
 from quorumlog.machine.result import Refused
+from quorumlog.machine.topics import Topic
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import is_user_topic
+from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.service.call import Caller
-from quorumlog.proto.delays import PREFIX
+from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.batch import decode_batch
+from quorumlog.proto.delays import PREFIX, TOPIC_HEADER
 from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR
 from quorumlog.proto.reason import Reason
 
@@ -23,7 +27,7 @@ _REQUEST_LENGTH_MAX = 1024
 def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
     """Raise Refusal unless the caller may touch the topic now.
 
-    Who may use a queue may use the topic of its delayed jobs, whose name no one knows before.
+    No grant names the topic of a queue's delayed jobs. It takes the rights to the queue and all its topics.
     """
     number = topic.removeprefix(PREFIX) if topic.startswith(PREFIX) else ""
     if not number.isdecimal() or is_user_topic(machine.topics.named(topic)):
@@ -34,6 +38,55 @@ def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
         raise Refusal(Reason.UNKNOWN_TOPIC, f"topic {topic}: its queue was deleted", topic=topic)
     with hiding_names(topic):
         caller.require_group(group.name)
+    require_queue_topics(caller, machine, group)
+
+
+def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | None) -> None:
+    """Raise Refusal unless the caller has the right to every topic of a queue.
+
+    A queue has one topic for delayed jobs and one for dead letters, whichever topic a job was sent to.
+    """
+    if group is None or group.kind != entry_pb2.GROUP_QUEUE:
+        return
+    for topic in map(machine.topics.with_id, group.topics):
+        if topic is not None and queue_id_of(topic) is None and not caller.sees(topic.name):
+            with hiding_names("all topics of the queue"):
+                caller.require(topic.name)
+
+
+def require_job_topics(
+    caller: Caller, batches: Iterable[service_pb2.TopicBatch | service_pb2.FetchedBatch]
+) -> None:
+    """Raise Refusal unless the caller has the right to the topics that these delayed jobs were sent to.
+
+    A queue does not know its topics before its first worker joins. Raises BatchError.
+    """
+    for batch in batches:
+        for headers in decode_batch(batch.header, batch.body).headers.values():
+            for topic in (value.decode(errors="replace") for name, value in headers if name == TOPIC_HEADER):
+                if not topic.startswith(PREFIX) and not caller.sees(topic):
+                    with hiding_names("the topic of a delayed job"):
+                        caller.require(topic)
+
+
+def is_restricted_in(caller: Caller, topic: Topic) -> bool:
+    """Return True if the topic has delayed jobs, and the caller may not have the right to all of them."""
+    return topic.name.startswith(PREFIX) and queue_id_of(topic) is not None and not caller.sees("*")
+
+
+def require_trusted_dead_letters(
+    caller: Caller, machine: LogMachine, group: Group, topics: Iterable[str]
+) -> None:
+    """Raise Refusal if joining would send a topic's failed jobs where a client without rights to it chose."""
+    grants = caller.grants_of(group.creator) if group.settings.dead_letters and group.creator else None
+    for name in topics if grants is not None else ():
+        topic = machine.topics.named(name)
+        is_new = topic is None or topic.topic_id not in group.topics
+        if is_new and not any(grant.roles and grant.covers(name) for grant in grants or ()):
+            problem = (
+                f"it has a topic for dead letters, and its creator {group.creator} has no grant for {name}"
+            )
+            raise Refusal(Reason.PERMISSION_DENIED, f"queue {group.name}: {problem}: use another queue")
 
 
 def sees_topic(caller: Caller, topic: str) -> bool:

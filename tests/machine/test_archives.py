@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorumlog.machine.archive.archives import MAX_FILES
 import pytest
+
+from quorumlog.machine.archive.archives import MAX_FILES
 from quorumlog.machine.feature_level import FeatureLevel
 from quorumlog.machine.machine import LogMachine
 from quorumlog.machine.result import Refused, TopicArchived

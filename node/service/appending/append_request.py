@@ -8,7 +8,12 @@ from quorumlog.node.config.node_config import Limits
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call
-from quorumlog.node.service.rights import require_changeable, require_topic
+from quorumlog.node.service.rights import (
+    is_restricted_in,
+    require_changeable,
+    require_job_topics,
+    require_topic,
+)
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.batch import BatchTooLarge, check_batch_header, decode_batch
 from quorumlog.proto.protocol import TRACE_BYTES_MAX
@@ -67,6 +72,8 @@ class AppendRequest(NamedTuple):
         body = batch.body  # protobuf makes the bytes object here: ask once
         check_batch_header(header, body, max_batch_bytes=limits.batch_bytes)
         _check_sizes(header, limits.record_bytes)
+        if is_restricted_in(call.caller, place.topic):
+            require_job_topics(call.caller, [batch])
         if limit := place.topic.settings.max_record_bytes:
             _check_records(header, body, limit)
         hashes: tuple[int, ...] = ()

@@ -18,7 +18,7 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import raft_index_after, token_at
 from quorumlog.node.service.call import Call, Caller, deadline_of, parse
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
-from quorumlog.node.service.rights import sees_topic
+from quorumlog.node.service.rights import hiding_names, require_queue_topics, sees_topic
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT, Method
@@ -85,6 +85,11 @@ class GroupService:
             wanted = entry_pb2.CreateGroup(name=request.group, kind=request.kind)
             group = await group_named(self._raft_group, wanted, call.caller, left_s)
             settings = settings_of(request.settings, request.dead_letters, self._raft_group, call.caller)
+            require_queue_topics(call.caller, self._machine, group)
+            is_own = call.caller.identity is None or call.caller.identity.name == group.creator
+            if request.dead_letters and not group.topics and not is_own:
+                with hiding_names("the topics that the queue may get"):
+                    call.caller.require("*")
             if not request.HasField("dead_letters"):
                 settings.dead_letters = group.settings.dead_letters
             configuration = entry_pb2.ConfigureGroup(group_id=group.group_id, settings=settings)
@@ -98,7 +103,9 @@ class GroupService:
         call.caller.require_group(request.group)
 
         async def operation(left_s: float) -> entry_pb2.Operation:
-            deletion = entry_pb2.DeleteGroup(group_id=self._named(request.group).group_id)
+            group = self._named(request.group)
+            require_queue_topics(call.caller, self._machine, group)  # its delayed jobs go with it
+            deletion = entry_pb2.DeleteGroup(group_id=group.group_id)
             return entry_pb2.Operation(delete_group=deletion)
 
         return await self._change(Method.DELETE_GROUP, raw, call, operation)

@@ -23,7 +23,9 @@ from quorumlog.node.service.group.keeper import GroupKeeper, group_of
 from quorumlog.node.service.group.member_partitions import MemberPartitions
 from quorumlog.node.service.group.requests import group_named, require_quota, settings_of
 from quorumlog.node.service.queue.member_jobs import MemberJobs
+from quorumlog.node.service.rights import require_queue_topics, require_trusted_dead_letters
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.delays import topic_of
 from quorumlog.proto.reason import Reason
 
 _PROPOSAL_S: Final = 10.0
@@ -100,6 +102,7 @@ class MemberSession:
             how = "client.queue()" if group.kind == entry_pb2.GROUP_QUEUE else "client.consumer()"
             problem = f"group {group.name} is of another kind: read it with {how}, or take another name"
             raise Refusal(Reason.BAD_REQUEST, problem)
+        require_trusted_dead_letters(caller, self._machine, group, (*join.topics, *join.globs))
         self._group_id = group.group_id
         await self._subscribe()
         member = self._member()
@@ -153,6 +156,9 @@ class MemberSession:
         caller.require_group(join.group)
         for topic in (*join.topics, *join.globs):  # a grant covers a pattern if it covers its text
             caller.require(topic)
+        group = self._machine.groups.named(join.group)
+        if group is not None and self._machine.topics.named(topic_of(group.group_id)) is not None:
+            require_queue_topics(caller, self._machine, group)  # any member may get any delayed job
 
     def _group(self) -> Group:
         return group_of(self._machine.groups.find(self._group_id))
