@@ -28,6 +28,7 @@ from quorumlog.raft.handshake import Handshake
 from quorumlog.raft.heartbeat import Heartbeat
 from quorumlog.raft.inbox import Inbox, Rule, TermRule
 from quorumlog.raft.replication.applier import Applier
+from quorumlog.raft.replication.cluster_clock import ClusterClock
 from quorumlog.raft.replication.election import Election
 from quorumlog.raft.replication.follower import Follower
 from quorumlog.raft.replication.leader import Leader
@@ -88,9 +89,12 @@ class Replica:
         leader = self.leader = Leader(site)
         self.follower = Follower(site)
         self.transfer = Transfer(site, leader)
-        self.proposer = Proposer(site, self.transfer)
+        cluster_clock = ClusterClock(site, leader)
+        self.proposer = Proposer(site, self.transfer, cluster_clock)
         self.reads = Reads(site, leader)
-        self.upkeep = Upkeep(site, leader, self._repaired, lambda: self.snapshots.is_installing)
+        self.upkeep = Upkeep(
+            site, leader, cluster_clock, self._repaired, lambda: self.snapshots.is_installing
+        )
         self.roster = Roster(site, leader, self.upkeep.confirmations)
         self.changes = MemberChanges(site, leader, self.transfer, self.proposer, self.roster.follow)
         self.applier = Applier(site, leader, self.upkeep.sealer.add, self.roster.applied)

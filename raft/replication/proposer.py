@@ -11,6 +11,7 @@ from quorumlog.raft.base.histogram import Histogram
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.raft.engine.engine import SUCCESS
 from quorumlog.raft.engine.journal import Draft
+from quorumlog.raft.replication.cluster_clock import ClusterClock
 from quorumlog.raft.replication.proposal_set import Outcome, PendingProposal, ProposalSet
 from quorumlog.raft.replication.transfer import Transfer
 from quorumlog.raft.site import Site
@@ -20,7 +21,7 @@ from quorumlog.storage import format as layout
 class Proposer:
     """See the module. `proposals`: the commands on their way."""
 
-    def __init__(self, site: Site, transfer: Transfer) -> None:
+    def __init__(self, site: Site, transfer: Transfer, cluster_clock: ClusterClock) -> None:
         self.proposals = ProposalSet()
         self.histogram = Histogram()  # of own entries: from this log to being applied
         self.is_stopping = False  # new commands are refused; those under way go on
@@ -32,7 +33,7 @@ class Proposer:
         self._stages = site.stages
         self._durability = site.durability
         self._clock = site.host.clock
-        self._wall_clock_ms = site.host.wall_clock_ms
+        self._cluster_clock = cluster_clock
         self._wake = site.host.wake
         self._transfer = transfer
         self._entry_time_ms = 0
@@ -58,8 +59,10 @@ class Proposer:
             return
         if self._transfer.is_under_way:
             return  # the target has to reach the end of this log
-        if not (self._machine.feature_level or self._engine.has_taken_over):
-            return  # an entry of an earlier leader may still decide the log's feature level
+        if not self._engine.has_taken_over and not (
+            self._machine.feature_level and self._cluster_clock.has_agreed
+        ):
+            return  # an earlier leader's entry may still decide the feature level; replies bring the time
         while proposals.queued_count and self._engine.leads and (group := proposals.next_group()):
             level = self._machine.feature_level or self._peers.common_feature_level
             if not (group := _refuse_above(level, group)):
@@ -86,7 +89,7 @@ class Proposer:
 
     def _draft_of(self, group: Sequence[PendingProposal], level: int) -> Draft:
         # The clock may have been set back, or be behind an earlier leader's: the time of entries never falls.
-        self._entry_time_ms = max(self._wall_clock_ms(), self._machine.time_ms, self._entry_time_ms)
+        self._entry_time_ms = max(self._cluster_clock.entry_ms(), self._machine.time_ms, self._entry_time_ms)
         fragments = [pending.proposal.fragment for pending in group]
         bodies = [body for pending in group for body in pending.proposal.bodies]
         parts = tuple(entry_parts(self._entry_time_ms, level, fragments, bodies))

@@ -12,14 +12,14 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_right
-from functools import partial
 from typing import Final
 
 from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.replication.cluster_clock import ClusterClock
 from quorumlog.raft.replication.leader import Leader
 from quorumlog.raft.replication.progress import State
 from quorumlog.raft.site import Site
-from quorumlog.raft.upkeep.retention_clock import RetentionClock, agreed_ms
+from quorumlog.raft.upkeep.retention_clock import RetentionClock
 from quorumlog.storage.drop import Drop
 from quorumlog.storage.errors import Damaged, NoSpace
 
@@ -37,7 +37,7 @@ class Retention:
     - Nothing at or above the agreed start is ever dropped.
     """
 
-    def __init__(self, site: Site, leader: Leader) -> None:
+    def __init__(self, site: Site, leader: Leader, cluster_clock: ClusterClock) -> None:
         host = site.host
         self._log = site.log
         self._machine = site.machine
@@ -46,8 +46,7 @@ class Retention:
         self._members = site.members
         self._alarms = site.alarms
         self._leader = leader
-        agreed = partial(agreed_ms, site, leader)
-        self._retention_clock = RetentionClock(host.clock, host.wall_clock_ms, agreed)
+        self._retention_clock = RetentionClock(host.clock, cluster_clock.now_ms, cluster_clock.reached_ms)
         self.time_ms = 0  # of the retention clock, at the last look
         self._next_check = host.clock()
         self._held_up_since: float | None = None

@@ -1,8 +1,8 @@
 """RetentionClock: the time that decides what is old enough to go.
 
-A record's age counts from the time in its entry, which is its leader's clock and never falls. So a clock that
-was ahead makes records go later, by as much. A clock that jumps ahead after they were written could make them
-go early: this clock does not follow a jump but walks towards it, and never goes ahead of most voters.
+A record's age counts from the time in its entry, which is the cluster's clock and never falls. So a clock
+that was ahead makes records go later, by as much. A clock that jumps ahead after they were written could make
+them go early: this clock does not follow a jump but walks towards it, and never goes ahead of most voters.
 """
 
 from __future__ import annotations
@@ -10,18 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from quorumlog.raft.replication.leader import Leader
-from quorumlog.raft.site import Site
-
 # The retention clock gains this part of the passing time on a clock that jumped ahead: an hour takes ten
 # hours, in which the clock may be set right. A machine that was suspended looks the same; that only delays
 # what is to go.
 CATCH_UP: Final = 0.1
-HEARD_S: Final = 10.0  # the clock of a voter counts for so long
 
 
 class RetentionClock:
-    """The leader's wall clock, but for jumps ahead, and never ahead of most voters. Read it once a second.
+    """The cluster's clock, but for jumps ahead, and never ahead of most voters. Read it once a second.
 
     - If the wall clock is set back, it follows at once.
     - It gains on the time that really passed at most CATCH_UP of it.
@@ -34,7 +30,7 @@ class RetentionClock:
         wall_clock_ms: Callable[[], int],
         voters_ms: Callable[[], int | None],
     ) -> None:
-        """`voters_ms`: see agreed_ms()."""
+        """`voters_ms`: see ClusterClock.reached_ms."""
         self._monotonic = monotonic
         self._wall_clock_ms = wall_clock_ms
         self._voters_ms = voters_ms
@@ -48,20 +44,3 @@ class RetentionClock:
         self._read_at = read_at
         self._now_ms = min(self._wall_clock_ms(), self._now_ms + passed_ms * (1 + CATCH_UP))
         return int(min(self._now_ms, self._voters_ms() or 0))
-
-
-def agreed_ms(site: Site, leader: Leader) -> int | None:
-    """Return the latest time that a majority of the voters has reached, by their wall clocks.
-
-    None: too few have answered this leader lately.
-    """
-    host, own_id = site.host, site.config.node_id
-    now_s, voters = host.clock(), site.members.current.voters
-    clocks = [host.wall_clock_ms()] if own_id in voters else []
-    for peer_id in voters & leader.progress.keys():
-        progress = leader.progress[peer_id]
-        if progress.clock_ms and progress.clock_read_at > now_s - HEARD_S:
-            clocks.append(progress.clock_ms + int((now_s - progress.clock_read_at) * 1000))
-    if 2 * len(clocks) <= len(voters):
-        return None
-    return sorted(clocks, reverse=True)[len(voters) // 2]

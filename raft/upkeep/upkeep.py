@@ -7,6 +7,7 @@ from collections.abc import Callable
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import SegmentChunk
 from quorumlog.raft.base.part import Part
+from quorumlog.raft.replication.cluster_clock import ClusterClock
 from quorumlog.raft.replication.leader import Leader
 from quorumlog.raft.site import Site
 from quorumlog.raft.upkeep.confirmation_exchange import ConfirmationExchange
@@ -30,13 +31,14 @@ class Upkeep:
         self,
         site: Site,
         leader: Leader,
+        cluster_clock: ClusterClock,
         repaired: Callable[[], None],
         is_installing: Callable[[], bool],
     ) -> None:
         """`repaired`: a damaged file is whole again. `is_installing`: is the whole log being replaced?"""
         self.confirmations = Confirmations(site.config.directory_id)
         self.exchange = ConfirmationExchange(site, leader, self.confirmations)
-        self.retention = Retention(site, leader)
+        self.retention = Retention(site, leader, cluster_clock)
         self.sealer = Sealer(site)
         self.scrubber = Scrubber(site)
         self.repairer = Repairer(site, repaired)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from quorumlog.proto import service_pb2
@@ -42,16 +44,15 @@ def test_a_clock_that_jumps_an_hour_changes_no_leader_and_loses_nothing(
         load.wait_for_more()
         shims[victim].clock_ns = jump_ns
         load.wait_for_more(300)
+        shown_ms = cluster.replica(victim).status().clock_ms
+        assert abs(shown_ms - time.time() * 1000) > HOUR_NS // 2_000_000, "the shim moves the clock"
         shims[victim].clock_ns = 0
         load.wait_for_more(300)
         assert cluster.replica(cluster.wait_for_leader()).status().term == term, "no node stood for election"
         promised = load.finish()
     times = append_times_ms(cluster.replica(leader))
     assert times == sorted(times)
-    jumped_ms = max(times) - min(times)
-    assert (jumped_ms > HOUR_NS // 2_000_000) == (role == "leader" and jump_ns > 0), (
-        "the shim moves the clock"
-    )
+    assert max(times) - min(times) < HOUR_NS // 2_000_000, "one clock does not move the log's time"
     for node in cluster:
         check_replica(cluster.replica(node.node_id), TOPIC, promised)
     check_logs_are_equal(cluster)

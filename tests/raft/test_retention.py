@@ -190,7 +190,7 @@ def test_one_clock_that_is_a_year_ahead_deletes_nothing(wrong: int) -> None:
         node.kill()
         node.clock_ahead_s = 365 * 24 * HOUR_S
         node.start()
-        cluster.run(5.0)
+    cluster.run(5.0)
     ahead = [node for node in cluster.nodes.values() if node.clock_ahead_s]
     while (present := cluster.await_leader()) is not ahead[0]:
         present.kill()

@@ -8,6 +8,7 @@ from typing import Any, SupportsIndex
 
 import pytest
 
+from quorumlog.raft.replication.cluster_clock import ClusterClock
 from quorumlog.raft.upkeep.retention import Retention
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.derived_files import DerivedFiles
@@ -80,7 +81,7 @@ def look_at_retention(log: Log, expected: int = 1) -> None:
         alarms=None,
     )
     leader: Any = SimpleNamespace(progress={}, is_majority=lambda *_: True)
-    retention = Retention(site, leader)
+    retention = Retention(site, leader, ClusterClock(site, leader))
     retention.tick(1.0)
     assert len(begun) == retention.may_start_at(5) == expected
 
