@@ -254,6 +254,7 @@ class LogModel(RuleBasedStateMachine):
 
     @step(is_full=st.booleans())
     async def back_up(self, is_full):
+        await self.wait(0.002)  # its id is its millisecond, and here a whole backup takes less
         oracle, target = deepcopy(self.oracle), open_target(str(self.place))
         backup = await BackupMaker(ClusterReader(self.log), target, 0, _ignore, is_full=is_full).make()
         oracle.end_undo()
