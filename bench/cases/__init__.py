@@ -83,6 +83,7 @@ CASES = (
     Case(
         ("backup-topics", "backup-topics-verify", "backup-topics-restore"), backups.many_topics, timeout_s=900
     ),
+    Case(("redact-topics",), backups.redaction, timeout_s=900),
     Case(("join", "join-far"), joining.joins, timeout_s=7200),
     Case(("failover",), failover.killed, timeout_s=400),
     Case(("transfer",), failover.transferred, timeout_s=180),

@@ -1,4 +1,4 @@
-"""Backups of very many small topics: their cost must follow the bytes, and grow no faster than the topics."""
+"""Backups and redactions among many small topics: their cost must grow no faster than the topics."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from bench import machine
 from bench.measure import Sample, Series
 from bench.result import Result
 from bench.run import Run, Sides
@@ -19,6 +20,7 @@ from bench.sides import Ours
 _FEW: Final = 1_000
 _MANY: Final = 10_000
 _AT_ONCE: Final = 100
+_LOOK_AGAIN_S: Final = 0.1
 _CASES: Final = ("backup-topics", "backup-topics-verify", "backup-topics-restore")
 
 
@@ -34,6 +36,29 @@ async def many_topics(run: Run) -> Sequence[Result]:
             run.result(case, "s", "lower", {ours.name: many[case], "few": few[case]}, Sides(ours), what)
             for case in _CASES
         ]
+
+
+async def redaction(run: Run) -> Sequence[Result]:
+    """Measure a redaction that moves every topic out of the log, with some topics and ten times as many."""
+    series = {_FEW: Series(), _MANY: Series()}
+    for _ in range(run.repeats):
+        for count, samples in series.items():
+            async with run.ours(1) as ours:
+                await _add_topics(ours, count)
+                samples.add(await _redacted(ours))
+    what = f"until the bytes are gone, with {_MANY:,} topics of 100 B on one node; peer: {_FEW:,} topics"
+    named = {ours.name: series[_MANY], "few": series[_FEW]}
+    return [run.result("redact-topics", "s", "lower", named, Sides(ours), what)]
+
+
+async def _redacted(ours: Ours) -> Sample:
+    topic, *_ = await ours.client.list_topics()
+    began_s = time.monotonic()
+    await ours.client.redact(topic.name, 0, 0)
+    while (await ours.client.status()).nodes[0].log_start <= 1:  # noqa: ASYNC110 - no event says it
+        await asyncio.sleep(_LOOK_AGAIN_S)
+    elapsed_s = time.monotonic() - began_s
+    return Sample(elapsed_s, figures={"memory_mb": machine.anonymous_mb(ours.pids[0])})
 
 
 async def _add_topics(ours: Ours, count: int) -> None:
