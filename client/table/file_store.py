@@ -24,6 +24,15 @@ create table if not exists quorumlog_table
 create table if not exists quorumlog_positions (partition integer primary key, next_offset integer);
 create table if not exists quorumlog_source (topic text);
 """
+# Files of release 35a39b7 lack this column.
+_ADD_APPEND_TIME: Final = "alter table quorumlog_table add column append_time_ms integer default 0"
+_PUT: Final = """
+insert into quorumlog_table values (?, ?, ?, ?, ?, ?) on conflict (key) do update
+set (value, partition, offset, timestamp_ms, append_time_ms) =
+    (excluded.value, excluded.partition, excluded.offset, excluded.timestamp_ms, excluded.append_time_ms)
+where partition = excluded.partition or append_time_ms <= excluded.append_time_ms
+"""
+_DELETE: Final = "delete from quorumlog_table where key = ? and (partition = ? or append_time_ms < ?)"
 _COLUMNS: Final = "value, partition, offset, timestamp_ms"
 _PAGE: Final = 1_000
 
@@ -52,14 +61,13 @@ class FileStore:
     def apply(self, records: Sequence[Record]) -> None:
         database = self._database
         with database:
-            for _, partition, offset, timestamp_ms, _, key, value, _, _ in records:
+            for _, partition, offset, timestamp_ms, append_time_ms, key, value, _, _ in records:
                 if key is None:
                     continue
                 if value is None:
-                    database.execute("delete from quorumlog_table where key = ?", (key,))
+                    database.execute(_DELETE, (key, partition, append_time_ms))
                 else:
-                    row = key, value, partition, offset, timestamp_ms
-                    database.execute("insert or replace into quorumlog_table values (?, ?, ?, ?, ?)", row)
+                    database.execute(_PUT, (key, value, partition, offset, timestamp_ms, append_time_ms))
             ends = {record.partition: record.offset + 1 for record in records}
             database.executemany("insert or replace into quorumlog_positions values (?, ?)", ends.items())
 
@@ -100,6 +108,8 @@ def _connect(path: str) -> sqlite3.Connection:
         database = sqlite3.connect(path, timeout=0, check_same_thread=False)
         try:
             database.executescript(_SCHEMA)
+            if len(database.execute("pragma table_info(quorumlog_table)").fetchall()) == 5:
+                database.execute(_ADD_APPEND_TIME)
         except BaseException:
             database.close()
             raise

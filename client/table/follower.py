@@ -22,6 +22,7 @@ logger = logging.getLogger("quorumlog.client")
 
 RETRY_S: Final = 1.0  # after no node answered
 _WAIT_MS: Final = 1000  # so late it hears that it is at the end, if compaction has left no record there
+_PARTITIONS_S: Final = 5.0  # between two looks for new partitions
 _NEW_S: Final = 0.1
 _NEW_TIMES: Final = 20
 
@@ -44,6 +45,7 @@ class TableFollower:
         self._store = store
         self._moved = asyncio.Event()
         self._loaded = False
+        self._look_at_s = 0.0  # for new partitions
         self._task: asyncio.Task[None] | None = None
 
     async def loaded(self) -> None:
@@ -60,6 +62,8 @@ class TableFollower:
         """Return when the store has all records before these offsets. Raises what ended the follower."""
         while not self.positions or not all(self._has(partition, end) for partition, end in ends.items()):
             await self._check()
+            if ends.keys() - self.positions.keys():
+                self._look_at_s = 0.0
             self._moved.clear()
             await self._moved.wait()
 
@@ -105,6 +109,7 @@ class TableFollower:
         self._store.clear()
 
     async def _follow(self) -> None:
+        """Return when the topic has got more partitions."""
         topic, cluster_id = await self._described()
         self.has_key_guards = topic.key_guards
         starts = {each.partition: each.start_offset for each in topic.partitions}
@@ -113,17 +118,26 @@ class TableFollower:
         if any(offset < starts.get(partition, 0) for partition, offset in known.items()):
             self._begin_again()
             known = self._store.open(source)
+        self._client._connection.topics.forget(self._topic)  # the consumer has to know all partitions
         consumer: AsyncConsumer[bytes, bytes] = self._client.consumer(self._topic, strict=True)
         async with consumer:
             for partition, offset in known.items():
                 await consumer.seek(self._topic, partition, offset)
             self.positions = starts | known
             self._moved.set()
-            while True:
+            self._look_at_s = asyncio.get_running_loop().time() + _PARTITIONS_S
+            while not await self._has_grown(len(starts)):
                 records = await consumer.getmany(_WAIT_MS)
                 self._store.apply(records)
                 await self._advance(consumer, Counter(each.partition for each in records))
                 self._moved.set()
+
+    async def _has_grown(self, partitions: int) -> bool:
+        now_s = asyncio.get_running_loop().time()
+        if now_s < self._look_at_s:
+            return False
+        self._look_at_s = now_s + _PARTITIONS_S
+        return await self._client._connection.topics.partitions(self._topic, fresh=True) > partitions
 
     async def _described(self) -> tuple[Topic, str]:
         """Return the topic, and the cluster's id: after a restore the same offsets may have other records."""

@@ -12,7 +12,7 @@ class MemoryStore:
     """See Store."""
 
     def __init__(self) -> None:
-        self._entries: dict[bytes, TableEntry[bytes]] = {}
+        self._entries: dict[bytes, tuple[bytes, int, int, int, int]] = {}  # a TableEntry, and the append time
         self._positions: dict[int, int] = {}
         self._source = ""
 
@@ -24,13 +24,16 @@ class MemoryStore:
 
     def apply(self, records: Sequence[Record]) -> None:
         entries = self._entries
-        for _, partition, offset, timestamp_ms, _, key, value, _, _ in records:
+        for _, partition, offset, timestamp_ms, append_time_ms, key, value, _, _ in records:
             if key is None:
+                continue
+            found = entries.get(key)
+            if found and found[1] != partition and found[4] + (value is None) > append_time_ms:
                 continue
             if value is None:
                 entries.pop(key, None)
             else:
-                entries[key] = TableEntry(value, partition, offset, timestamp_ms)
+                entries[key] = value, partition, offset, timestamp_ms, append_time_ms
         self._positions.update((record.partition, record.offset + 1) for record in records)
 
     def clear(self) -> None:
@@ -39,10 +42,11 @@ class MemoryStore:
         self._source = ""
 
     def get(self, key: bytes) -> TableEntry[bytes] | None:
-        return self._entries.get(key)
+        found = self._entries.get(key)
+        return None if found is None else TableEntry(*found[:4])
 
     def items(self) -> Iterator[tuple[bytes, TableEntry[bytes]]]:
-        return iter(list(self._entries.items()))
+        return ((key, TableEntry(*found[:4])) for key, found in list(self._entries.items()))
 
     def __len__(self) -> int:
         return len(self._entries)

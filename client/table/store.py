@@ -16,7 +16,11 @@ class Store(Protocol):
         """Return how far each partition is, after emptying a store that has another topic's entries."""
 
     def apply(self, records: Sequence[Record]) -> None:
-        """Take in records, in order, and how far their partitions are: all of it, or nothing."""
+        """Take in records, in order, and how far their partitions are: all of it, or nothing.
+
+        After a topic has got more partitions, a key may have records in several. Between partitions the
+        append time decides, and a value wins a tie.
+        """
 
     def clear(self) -> None:
         """Forget everything."""

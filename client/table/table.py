@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Literal
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal
 
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.metadata import RecordMetadata
@@ -23,6 +23,8 @@ from quorumlog.client.transaction.commit import UNKNOWN_OFFSET
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
+
+_WAIT_MS: Final = 1000  # so late `changes()` notices new partitions
 
 
 class AsyncTable(Surface, Generic[K, V]):
@@ -104,20 +106,25 @@ class AsyncTable(Surface, Generic[K, V]):
         """Iterate over the records from now on. The table has each of them when you get it."""
         return self._changes(dict(self._follower.positions))
 
-    async def _changes(self, positions: Mapping[int, int]) -> AsyncIterator[Record[K, V]]:
+    async def _changes(self, positions: dict[int, int]) -> AsyncIterator[Record[K, V]]:
         await self._loaded()
         positions = positions or dict(self._follower.positions)  # it was not loaded before
-        consumer: AsyncConsumer[K, V] = self._client.consumer(
-            self._topic,
-            key_deserializer=self._serdes.key_deserializer,
-            value_deserializer=self._serdes.value_deserializer,
-        )
-        async with consumer:
-            for partition, offset in positions.items():
-                await consumer.seek(self._topic, partition, offset)
-            async for record in consumer:
-                await self._follower.reach({record.partition: record.offset + 1})
-                yield record
+        while True:  # once more whenever the topic has got partitions
+            positions = dict.fromkeys(self._follower.positions, 0) | positions
+            consumer: AsyncConsumer[K, V] = self._client.consumer(
+                self._topic,
+                partitions=sorted(positions),
+                key_deserializer=self._serdes.key_deserializer,
+                value_deserializer=self._serdes.value_deserializer,
+            )
+            async with consumer:
+                for partition, offset in positions.items():
+                    await consumer.seek(self._topic, partition, offset)
+                while len(self._follower.positions) <= len(positions):
+                    for record in await consumer.getmany(_WAIT_MS):
+                        await self._follower.reach({record.partition: record.offset + 1})
+                        positions[record.partition] = record.offset + 1
+                        yield record
 
     # Writing.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing, closing
 from pathlib import Path
 from typing import TypeAlias
 
@@ -25,6 +26,7 @@ from quorumlog.client import (
     UnknownTopic,
     WrongType,
 )
+from quorumlog.client.table import file_store
 from quorumlog.client.table.file_store import FileStore
 from quorumlog.client.table.memory_store import MemoryStore
 from quorumlog.client.table.store import Store
@@ -247,3 +249,50 @@ async def test_if_unchanged_takes_an_entry(log: AsyncEmbeddedLog) -> None:
     async with log.table("users") as users:
         with pytest.raises(WrongType, match=r"expected the result of entry\(\), got True"):
             await users.put(b"ada", b"tea", if_unchanged=True)  # type: ignore[arg-type]
+
+
+KEYS = [b"key%d" % number for number in range(40)]
+
+
+@pytest.mark.integration
+async def test_an_open_table_follows_new_partitions(log):
+    async with asyncio.timeout(30), log.table("users") as table, aclosing(table.changes()) as changes:
+        await table.put(b"first", b"1")
+        assert (await anext(changes)).key == b"first"
+        await log.add_partitions("users", 7)
+        async with log.producer() as producer:
+            await producer.send("users", b"1", b"elsewhere", partition=6)
+        assert await table.get(b"elsewhere", consistency="linearizable") == b"1"
+        for key in KEYS:
+            await table.put(key, b"1")
+        assert {(await anext(changes)).key for _ in range(41)} == {b"elsewhere", *KEYS}
+
+
+@pytest.mark.parametrize("is_file", [False, True])
+def test_the_later_record_wins_whichever_partition_is_read_first(tmp_path, is_file):
+    old = [
+        Record("users", 0, 0, 0, 100, b"ada", b"old", (), b""),
+        Record("users", 0, 1, 0, 200, b"ada", None, (), b""),
+    ]
+    new = Record("users", 4, 0, 0, 200, b"ada", b"new", (), b"")
+    for position in range(3):
+        store = FileStore(tmp_path / f"{position}.db") if is_file else MemoryStore()
+        store.open("users")
+        store.apply([*old[:position], new, *old[position:]])
+        assert store.get(b"ada").value == b"new"
+        store.apply([old[1]._replace(offset=2, append_time_ms=201)])
+        assert store.get(b"ada") is None
+        store.close()
+
+
+def test_a_file_without_append_times_keeps_its_entries(tmp_path):
+    with closing(sqlite3.connect(tmp_path / "old.db")) as database, database:
+        database.executescript(file_store._SCHEMA)
+        database.execute("insert into quorumlog_table values (?, ?, 0, 5, 9)", (b"ada", b"old"))
+        database.execute("insert into quorumlog_positions values (0, 6)")
+        database.execute("insert into quorumlog_source values ('users')")
+    with closing(FileStore(tmp_path / "old.db")) as store:
+        assert store.open("users") == {0: 6}
+        assert store.get(b"ada") == TableEntry(b"old", 0, 5, 9)
+        store.apply([Record("users", 1, 0, 0, 100, b"ada", b"new", (), b"")])
+        assert store.get(b"ada").value == b"new"
