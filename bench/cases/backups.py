@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import subprocess
 import sys
 import time
@@ -21,6 +20,12 @@ _FEW: Final = 1_000
 _MANY: Final = 10_000
 _AT_ONCE: Final = 100
 _LOOK_AGAIN_S: Final = 0.1
+# A child of this process would inherit its peak memory, so a small process in between measures.
+_LAUNCHER: Final = """
+import resource, subprocess, sys
+subprocess.run(sys.argv[1:], stdout=subprocess.DEVNULL, check=True)
+print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)
+"""
 _CASES: Final = ("backup-topics", "backup-topics-verify", "backup-topics-restore")
 
 
@@ -89,7 +94,5 @@ async def _measure(run: Run, ours: Ours) -> dict[str, Series]:
 def _timed(words: Sequence[str | Path]) -> Sample:
     began_s = time.monotonic()
     command = [sys.executable, "-m", "quorumlog.command.main", "--quiet", *words]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-        _, status, usage = os.wait4(process.pid, 0)  # the largest memory of it and of its children
-    assert status == 0, words
-    return Sample(time.monotonic() - began_s, figures={"memory_mb": usage.ru_maxrss * 1024 / 1e6})
+    memory_kib = int(subprocess.check_output([sys.executable, "-c", _LAUNCHER, *command]))
+    return Sample(time.monotonic() - began_s, figures={"memory_mb": memory_kib * 1024 / 1e6})
