@@ -49,17 +49,28 @@ SEGMENTS = one_of(
     {},
 )
 BATCHES = st.lists(st.tuples(one_of(*RECORD_KEYS), one_of(10, 10, None, 40 * KIB)), min_size=1, max_size=4)
-TOPIC_CHANGES = one_of(
-    *({"cleanup": "compact", **more} for more in ({}, {"max_compaction_lag": 1000})),
+COMPACTED = (
+    {"cleanup": "compact"},
+    {"cleanup": "compact", "max_compaction_lag": 1000},
     {"cleanup": "compact", "max_compaction_lag": 1000, "delete_retention": 1000},
-    *({"cleanup": "compact", "min_compaction_lag": each} for each in (HOUR_MS, 30 * DAY_MS)),
+    {"cleanup": "compact", "max_compaction_lag": 1000, "min_compaction_lag": HOUR_MS},
+    {"cleanup": "compact", "min_compaction_lag": 30 * DAY_MS},
+)
+TOPIC_CHANGES = one_of(
+    *COMPACTED,
     {"cleanup": "delete"},
     {"min_compaction_lag": 0},
     *({"retention": each} for each in (0, 10_000, DAY_MS)),
     *({"retention_records": each} for each in (0, 1, 3)),
     *({"retention_bytes": each} for each in (1, 50 * KIB)),
 )
-TOPICS = st.tuples(one_of(1, 2), st.lists(TOPIC_CHANGES, max_size=2), st.lists(BATCHES, max_size=3))
+TOPICS = st.tuples(
+    one_of(1, 2),
+    st.one_of(st.just([]), st.tuples(one_of(*COMPACTED)), st.lists(TOPIC_CHANGES, max_size=2)),
+    st.one_of(
+        st.just([[(None, 10)]]), st.lists(BATCHES, max_size=3), st.lists(BATCHES, min_size=3, max_size=5)
+    ),
+)
 LOG_CHANGES = one_of(
     *(("log.retention_age", each) for each in (10_000, HOUR_MS, DAY_MS, 0)),
     *(("log.retention_bytes", each) for each in (64 * KIB, 200 * KIB, 0)),
@@ -88,6 +99,10 @@ def step(when=lambda self: True, **strategies):
 
 def has_topics(machine):
     return bool(machine.oracle.topics)
+
+
+def has_records(machine):
+    return any(topic.records for topic in machine.oracle.topics.values())
 
 
 def has_backups(machine):
@@ -164,13 +179,15 @@ class LogModel(RuleBasedStateMachine):
         await self.log.trim_topic(topic.name, before, partition=number)
         partition.trimmed = max(partition.trimmed, before)
 
-    @step(lambda self: any(each.records for each in self.oracle.topics.values()), which=ANY, what=ANY)
-    async def redact(self, which, what):
+    @step(has_records, which=ANY, redactions=st.lists(st.tuples(ANY, PAUSES_S), min_size=1, max_size=3))
+    async def redact(self, which, redactions):
         topic = _pick([each for each in self.oracle.topics.values() if each.records], which)
         places = [(number, p, each) for number, p in enumerate(topic.partitions) for each in p.records]
-        number, partition, record = _pick(places, what)
-        await self.log.redact(topic.name, number, record.offset)
-        self.oracle.redact(topic, partition, record)
+        for what, pause_s in redactions:
+            number, partition, record = _pick(places, what)
+            await self.log.redact(topic.name, number, record.offset)
+            self.oracle.redact(topic, partition, record)
+            await self.wait(pause_s)
 
     @step(has_topics, which=ANY)
     async def undo(self, which):

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import sys
+from unittest.mock import patch
 
 from hypothesis import HealthCheck, Phase, seed, settings
+from hypothesis.internal.conjecture.engine import ConjectureRunner
 from hypothesis.stateful import run_state_machine_as_test
 
 from tests.model.machine import LogModel
@@ -38,4 +40,6 @@ class Runs:
             deadline=None,
             database=None,
         )
-        run_state_machine_as_test(Counted, settings=options)
+        # Hypothesis follows each run with many near copies. Independent runs find more in the same time.
+        with patch.object(ConjectureRunner, "generate_mutations_from", lambda *_: None, create=True):
+            run_state_machine_as_test(Counted, settings=options)
