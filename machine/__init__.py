@@ -27,7 +27,6 @@ How the parts fit
     part.py       Part: its operations (check, apply), its bounds, save and load
     context.py    the entry that is being applied, as the parts see it
     result.py     the results of operations, and refusals
-    compactions.py  tells compactions from redactions, for backups
     state_cut.py  the state as of one entry, whose bytes are made in another thread
     state_interval.py  at which rolls it goes to the disk
     producer/     producers and transactions; group/: consumer groups and queues

@@ -18,7 +18,6 @@ from quorumlog.machine.archive.archives import Archives
 from quorumlog.machine.archive.current_key import CurrentKey
 from quorumlog.machine.archive.redactions import Redactions
 from quorumlog.machine.commands import Commands
-from quorumlog.machine.compactions import Compactions
 from quorumlog.machine.context import Context
 from quorumlog.machine.feature_level import FeatureLevel, UnknownEntry
 from quorumlog.machine.group.assignments import Assignments
@@ -65,7 +64,6 @@ PARTS: Final[Sequence[type[Part]]] = (
     Access,
     Archives,
     Redactions,
-    Compactions,
     CurrentKey,
     Appends,
     Retention,

@@ -87,9 +87,6 @@ class Part:
     def reconfigure_topic(self, topic_id: int, context: Context) -> None:
         """A topic's settings have changed."""
 
-    def thin_topic(self, topic_id: int, context: Context) -> None:
-        """Single records of a topic were taken out, or some are back. Its `thinned_at` moves after this."""
-
     def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """The starts of partitions of these topics have moved: let go of what is below them."""
 

@@ -99,7 +99,7 @@ class Topic:
     partitions: list[Partition]
     settings: TopicSettings = UNLIMITED
     thinned_at: int = 0  # raft index of the last entry that took out single records, or brought some back
-    compacted_at: int = 0  # the same, without redactions
+    compacted_at: int = 0  # of the last compaction, from level 3 on: a backup may overlap a redaction
     restores: tuple[entry_pb2.RestoredEnds, ...] = ()  # only a restore writes them, into the first state
 
 
@@ -308,8 +308,6 @@ class Topics(Part):
 
     def thinned(self, topic_id: int, context: Context) -> None:
         """Single records of a topic were taken out, or some are back."""
-        for part in self._parts:
-            part.thin_topic(topic_id, context)
         self._by_id[topic_id].thinned_at = context.raft_index
 
     def move_starts(self, starts: Iterable[entry_pb2.TopicStart]) -> None:

@@ -141,6 +141,8 @@ class Archives(Part):
             )
         if change.newest_only:
             self._topics.thinned(change.topic_id, context)
+            if self._level.level >= 3 and (topic := self._topics.with_id(change.topic_id)) is not None:
+                topic.compacted_at = context.raft_index
             archived = _with_tombstones(archived, present, change, context)
             replaced = present or NOT_ARCHIVED
             before = replaced.before or replaced._replace(archived_ms=context.time_ms)
