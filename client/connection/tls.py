@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.proto.identity import is_name
+from quorumlog.proto.key_types import why_unusable
 from quorumlog.proto.login.authorization import PASSWORD_BYTES_MAX, basic, bearer, user_of
 
 if TYPE_CHECKING:
@@ -86,6 +87,8 @@ class Tls:
             context.load_cert_chain(self.cert, self.key, password=self._refuse_password)
         except ssl.SSLError as error:
             raise errors.UnknownOption(f"tls: {self._what_is_wrong(error)}") from error
+        if problem := why_unusable(self._read(("key", self.key))):
+            raise errors.UnknownOption(f"tls: key: {self.key}: {problem}")
         self._check_validity(now_s)
 
     def _refuse_password(self) -> str:

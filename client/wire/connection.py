@@ -153,10 +153,10 @@ class ClientConnection(WireConnection):
         error = refusal(failure.reason, failure.message, failure.metadata, self.address)
         if (answered := self._calls.get(number)) is not None and not answered.done():
             answered.set_exception(error)
+        if isinstance(error, errors.Unauthenticated):  # streams try again: the certificate may be renewed
+            self.close(lost(self.address, error.message))
         elif (stream := self._streams.pop(number, None)) is not None:
             stream.end(error)
-        if isinstance(error, errors.Unauthenticated):  # another connection shows the certificate anew
-            self.close(lost(self.address, error.message))
 
     def _end_all(self, why: QuorumlogError) -> None:
         for answered in self._calls.values():

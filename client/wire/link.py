@@ -284,6 +284,7 @@ class LateStream(ProduceStream):
 def _context(tls: Tls) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the authority may be an intermediate
     try:
         context.load_verify_locations(tls.ca)
         if tls.cert:

@@ -20,6 +20,7 @@ def get(address: str, path: str, tls: Tls | None, most: int) -> tuple[int, str]:
         connection = http.client.HTTPConnection(host, int(port), timeout=TIMEOUT_S)
     else:
         context = ssl.create_default_context(cafile=tls.ca)
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the authority may be an intermediate
         if tls.cert:
             context.load_cert_chain(tls.cert, tls.key)
         connection = http.client.HTTPSConnection(host, int(port), timeout=TIMEOUT_S, context=context)

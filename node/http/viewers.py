@@ -53,6 +53,9 @@ class Unknown:
     def grants_in_file(self) -> None:
         """See Caller."""
 
+    def check_fresh(self) -> None:
+        """See Caller."""
+
     def admit(self) -> None:
         """See Caller."""
         self.require("")

@@ -23,6 +23,7 @@ from cryptography.x509.oid import NameOID
 
 from quorumlog.node.config.node_config import ConfigError, TlsConfig
 from quorumlog.proto.identity import BadIdentity, Identity, identify
+from quorumlog.proto.key_types import why_unusable
 
 logger = logging.getLogger(__name__)
 
@@ -148,6 +149,8 @@ class Certificates:
         serving.verify_mode = ssl.CERT_OPTIONAL
         if _stamp(self._files) != stamp:
             raise Unfit("they are being replaced at this moment")
+        if problem := why_unusable(key):
+            raise Unfit(problem)
         expires_s = self._check(certificate)
         return Loaded(generation, certificate, key, authority, expires_s, accepting, dialling, serving)
 
@@ -155,6 +158,7 @@ class Certificates:
         context = ssl.SSLContext(protocol)
         context.minimum_version = ssl.TLSVersion.TLSv1_3  # both sides are ours
         context.verify_mode = ssl.CERT_REQUIRED
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the authority may be an intermediate
         context.load_cert_chain(self._files.certificate, self._files.key)
         context.load_verify_locations(self._files.authority)
         return context

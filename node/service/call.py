@@ -56,6 +56,9 @@ class Caller(Protocol):
     def grants_in_file(self) -> Sequence[Grant] | None:
         """Return those of the caller's grants that this node's table has; None: there is no table."""
 
+    def check_fresh(self) -> None:
+        """Raise Refusal if the certificate or token has expired, or the password has changed."""
+
     def admit(self) -> None:
         """Raise Refusal unless the caller may call the method, as far as that alone decides."""
 
@@ -94,6 +97,9 @@ class Anyone:
         """See Caller."""
 
     def grants_in_file(self) -> None:
+        """See Caller."""
+
+    def check_fresh(self) -> None:
         """See Caller."""
 
     def admit(self) -> None:

@@ -91,12 +91,14 @@ class WireStream(WireCall):
     async def read(self) -> bytes | None:
         """See StreamCall."""
         message = await self._stream.read()
+        self.caller.check_fresh()
         if message is not None:
             note_message(message)
         return message
 
     async def write(self, message: bytes) -> None:
         """See StreamCall."""
+        self.caller.check_fresh()
         try:
             if self._stream.put(message):
                 self.release()  # it has gone, or the connection's own buffer has it

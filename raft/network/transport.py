@@ -467,6 +467,7 @@ class Transport:
 
     async def _keep_dialling(self, peer_id: str) -> None:
         back_off = BACK_OFF_S_MIN
+        reported = ""  # why its certificate was last refused
         while True:
             if not self._goes_first(peer_id) and peer_id not in self._sessions:
                 await asyncio.sleep(PATIENCE_S)
@@ -485,7 +486,10 @@ class Transport:
                     longest = NAMELESS_BACK_OFF_S_MAX
                 elif not isinstance(error, ssl.SSLError):  # a bad certificate stays bad for a while
                     longest = ABSENT_BACK_OFF_S_MAX
-                logger.debug("no connection to %s at %s: %s", peer_id, address, error)
+                is_news = isinstance(error, ssl.SSLCertVerificationError) and str(error) != reported
+                reported = str(error) if is_news else reported
+                level = logging.ERROR if is_news else logging.DEBUG
+                logger.log(level, "no connection to %s at %s: %s", peer_id, address, error)
             lasted = self.loop.time() - started
             back_off = BACK_OFF_S_MIN if lasted > BACK_OFF_S_MAX else min(2 * back_off, longest)
             await asyncio.sleep(back_off * random.uniform(0.5, 1.0))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime as dt
 import shutil
+import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -140,3 +141,35 @@ def show(tls: Tls, at: Tls) -> None:
 
 def expires_s(tls: Tls) -> float:
     return x509.load_pem_x509_certificate(Path(tls.cert).read_bytes()).not_valid_after_utc.timestamp()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("wire", [{}, {"wire__listen": "127.0.0.1:0"}], ids=["grpc", "fast"])
+async def test_a_running_producer_outlives_its_certificate(authority, tmp_path, wire, is_late):
+    new = authority.client("writer", variant="renewed")
+    now = dt.datetime.now(dt.UTC)
+    old = authority.client("writer", now=now - dt.timedelta(seconds=expires_s(new) - now.timestamp() - 4))
+    shown = Tls(old.ca, tmp_path / "cert.pem", tmp_path / "key.pem")
+    show(old, shown)
+    node = await LocalNode.start(config_for(tmp_path / "n1", **settings_of(authority), **wire), tls=new)
+    try:
+        await node.create("t")
+        async with (
+            AsyncClient(node.address, tls=shown) as client,
+            client.producer(delivery_timeout_ms=2_000) as producer,
+        ):
+            await client.status()
+            await producer.send("t", b"before")
+            if not is_late:
+                show(new, shown)
+            await asyncio.sleep(expires_s(old) + 0.1 - time.time())
+            if is_late:
+                with pytest.raises(errors.QuorumlogError):
+                    await producer.send("t", b"refused")
+                show(new, shown)
+            await producer.send("t", b"after")
+            async with client.consumer("t", end="latest") as consumer:
+                assert [each.value async for each in consumer] == [b"before", b"after"]
+    finally:
+        await node.stop()
