@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import datetime as dt
 import os
 from collections.abc import Iterable
 from typing import get_args
@@ -11,6 +12,7 @@ from grpc_health.v1 import health_pb2
 
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User, grants_of, roles_of, wire_rights
+from quorumlog.client.base.duration import duration_ms
 from quorumlog.client.comparing import Comparison, SegmentSum
 from quorumlog.client.connection.tls import check_user, password_bytes
 from quorumlog.client.consumer.options import Consistency
@@ -152,13 +154,18 @@ class AsyncAdmin(AsyncTopicAdmin):
     async def list_users(self, *, consistency: Consistency = "session") -> tuple[User, ...]:
         """Return the users, ascending by name."""
         users = (await self._describe_access(consistency)).users
-        return tuple(User(each.name, tuple(each.mechanisms), each.changed_ms) for each in users)
+        return tuple(
+            User(each.name, tuple(each.mechanisms), each.changed_ms, each.expires_ms) for each in users
+        )
 
     async def set_password(self, name: str, password: str) -> None:
         """Create a user, or replace its password or token. It may do nothing until a grant names it.
 
         The password needs at least 12 characters. Only SCRAM verifiers of it are sent. Raises UnknownOption.
         """
+        await self._set_user(name, password, 0)
+
+    async def _set_user(self, name: str, password: str, expires_after_ms: int) -> None:
         check_user(name)
         secret = password_bytes(password)
         if len(password) < _PASSWORD_LENGTH_MIN:
@@ -168,13 +175,25 @@ class AsyncAdmin(AsyncTopicAdmin):
             for mechanism in scram.HASHES
         ]
         user = entry_pb2.User(name=name, verifiers=verifiers)
-        await self._change_access(service_pb2.ChangeAccessRequest(set_user=user))
+        request = service_pb2.ChangeAccessRequest(set_user=user, expires_after_ms=expires_after_ms)
+        answer = await self._connection.call(request, write=True)
+        self._connection.saw(answer.token)
+        if expires_after_ms and not answer.expires_ms:
+            raise errors.Unsupported(
+                "expires_after: the leader runs an older version: upgrade every node first"
+            )
 
-    async def issue_token(self, name: str) -> str:
-        """As set_password(), with a new random token. Returns the token; the cluster cannot show it again."""
+    async def issue_token(self, name: str, *, expires_after: str | dt.timedelta | None = None) -> str:
+        """As set_password(), with a new random token. Returns the token; the cluster cannot show it again.
+
+        `expires_after`: such as "30d"; then the token stops working, also on open connections. None: never.
+        """
         check_user(name)
+        lifetime_ms = 0 if expires_after is None else duration_ms("expires_after", expires_after)
+        if expires_after is not None and lifetime_ms <= 0:
+            raise errors.UnknownOption("expires_after: expected a duration above 0, or None")
         token = new_token(name)
-        await self.set_password(name, token)
+        await self._set_user(name, token, lifetime_ms)
         return token
 
     async def delete_user(self, name: str) -> None:

@@ -1317,9 +1317,12 @@ class Admin(TopicAdmin):
         """
         self._thread.run(self._client.set_password(name, password))
 
-    def issue_token(self, name: str) -> str:
-        """As set_password(), with a new random token. Returns the token; the cluster cannot show it again."""
-        return self._thread.run(self._client.issue_token(name))
+    def issue_token(self, name: str, *, expires_after: str | dt.timedelta | None = None) -> str:
+        """As set_password(), with a new random token. Returns the token; the cluster cannot show it again.
+
+        `expires_after`: such as "30d"; then the token stops working, also on open connections. None: never.
+        """
+        return self._thread.run(self._client.issue_token(name, expires_after=expires_after))
 
     def delete_user(self, name: str) -> None:
         """Remove a user; its streams end at their next message. Its grants stay. Raises InvalidRequest."""

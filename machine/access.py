@@ -42,7 +42,7 @@ class Access(Part):
             "add_grant": Handler(self._check_grant, self._add_grant, level=2),
             "remove_grant": Handler(self._check_removal, self._remove_grant, level=2),
             "set_role": Handler(self._check_role, self._set_role, level=2),
-            "set_user": Handler(self._check_user, self._set_user, level=2),
+            "set_user": Handler(self._check_user, self._set_user, level=2, field_levels={"expires_ms": 3}),
         }
 
     def save(self) -> Saved:
@@ -132,7 +132,11 @@ class Access(Part):
     def _set_user(self, user: entry_pb2.User, _finding: None, context: Context) -> AccessChanged:
         if user.verifiers:
             self.users[user.name] = entry_pb2.User(
-                name=user.name, verifiers=user.verifiers, version=context.stamp, changed_ms=context.time_ms
+                name=user.name,
+                verifiers=user.verifiers,
+                version=context.stamp,
+                changed_ms=context.time_ms,
+                expires_ms=user.expires_ms,
             )
         else:
             self.users.pop(user.name, None)

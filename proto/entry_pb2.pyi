@@ -646,16 +646,18 @@ class NamedRole(_message.Message):
     def __init__(self, name: _Optional[str] = ..., rights: _Optional[_Union[Rights, _Mapping]] = ...) -> None: ...
 
 class User(_message.Message):
-    __slots__ = ("name", "verifiers", "version", "changed_ms")
+    __slots__ = ("name", "verifiers", "version", "changed_ms", "expires_ms")
     NAME_FIELD_NUMBER: _ClassVar[int]
     VERIFIERS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CHANGED_MS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     name: str
     verifiers: _containers.RepeatedCompositeFieldContainer[ScramVerifier]
     version: int
     changed_ms: int
-    def __init__(self, name: _Optional[str] = ..., verifiers: _Optional[_Iterable[_Union[ScramVerifier, _Mapping]]] = ..., version: _Optional[int] = ..., changed_ms: _Optional[int] = ...) -> None: ...
+    expires_ms: int
+    def __init__(self, name: _Optional[str] = ..., verifiers: _Optional[_Iterable[_Union[ScramVerifier, _Mapping]]] = ..., version: _Optional[int] = ..., changed_ms: _Optional[int] = ..., expires_ms: _Optional[int] = ...) -> None: ...
 
 class ScramVerifier(_message.Message):
     __slots__ = ("mechanism", "salt", "iterations", "stored_key", "server_key")

@@ -708,26 +708,30 @@ class ListQuotasResponse(_message.Message):
     def __init__(self, quotas: _Optional[_Iterable[_Union[_entry_pb2.SetQuota, _Mapping]]] = ..., token: _Optional[bytes] = ...) -> None: ...
 
 class ChangeAccessRequest(_message.Message):
-    __slots__ = ("add_grant", "remove_grant", "set_role", "set_user", "may_open")
+    __slots__ = ("add_grant", "remove_grant", "set_role", "set_user", "may_open", "expires_after_ms")
     ADD_GRANT_FIELD_NUMBER: _ClassVar[int]
     REMOVE_GRANT_FIELD_NUMBER: _ClassVar[int]
     SET_ROLE_FIELD_NUMBER: _ClassVar[int]
     SET_USER_FIELD_NUMBER: _ClassVar[int]
     MAY_OPEN_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     add_grant: _entry_pb2.Grant
     remove_grant: _entry_pb2.RemoveGrant
     set_role: _entry_pb2.NamedRole
     set_user: _entry_pb2.User
     may_open: bool
-    def __init__(self, add_grant: _Optional[_Union[_entry_pb2.Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[_entry_pb2.RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[_entry_pb2.NamedRole, _Mapping]] = ..., set_user: _Optional[_Union[_entry_pb2.User, _Mapping]] = ..., may_open: bool = ...) -> None: ...
+    expires_after_ms: int
+    def __init__(self, add_grant: _Optional[_Union[_entry_pb2.Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[_entry_pb2.RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[_entry_pb2.NamedRole, _Mapping]] = ..., set_user: _Optional[_Union[_entry_pb2.User, _Mapping]] = ..., may_open: bool = ..., expires_after_ms: _Optional[int] = ...) -> None: ...
 
 class ChangeAccessResponse(_message.Message):
-    __slots__ = ("token", "grant_id")
+    __slots__ = ("token", "grant_id", "expires_ms")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     GRANT_ID_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     token: bytes
     grant_id: int
-    def __init__(self, token: _Optional[bytes] = ..., grant_id: _Optional[int] = ...) -> None: ...
+    expires_ms: int
+    def __init__(self, token: _Optional[bytes] = ..., grant_id: _Optional[int] = ..., expires_ms: _Optional[int] = ...) -> None: ...
 
 class DescribeAccessRequest(_message.Message):
     __slots__ = ("consistency", "after")
@@ -750,14 +754,16 @@ class DescribeAccessResponse(_message.Message):
     def __init__(self, grants: _Optional[_Iterable[_Union[_entry_pb2.Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[_entry_pb2.NamedRole, _Mapping]]] = ..., token: _Optional[bytes] = ..., users: _Optional[_Iterable[_Union[UserDescription, _Mapping]]] = ...) -> None: ...
 
 class UserDescription(_message.Message):
-    __slots__ = ("name", "mechanisms", "changed_ms")
+    __slots__ = ("name", "mechanisms", "changed_ms", "expires_ms")
     NAME_FIELD_NUMBER: _ClassVar[int]
     MECHANISMS_FIELD_NUMBER: _ClassVar[int]
     CHANGED_MS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     name: str
     mechanisms: _containers.RepeatedScalarFieldContainer[str]
     changed_ms: int
-    def __init__(self, name: _Optional[str] = ..., mechanisms: _Optional[_Iterable[str]] = ..., changed_ms: _Optional[int] = ...) -> None: ...
+    expires_ms: int
+    def __init__(self, name: _Optional[str] = ..., mechanisms: _Optional[_Iterable[str]] = ..., changed_ms: _Optional[int] = ..., expires_ms: _Optional[int] = ...) -> None: ...
 
 class CheckAccessRequest(_message.Message):
     __slots__ = ("client", "role", "topic", "group", "producer")

@@ -36,6 +36,7 @@ class User:
     name: str
     mechanisms: tuple[str, ...]  #: of its verifiers: SCRAM-SHA-256, SCRAM-SHA-512
     changed_ms: int  #: when its password or token was set
+    expires_ms: int = 0  #: when its token stops working; 0: never
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,8 +41,11 @@ async def check(options: Options) -> int:
 @command("whoami", "", CONNECTION, OUTPUT, example="quorumlog whoami")
 async def whoami(options: Options) -> int:
     """Print your name, and which roles you have."""
-    async with client_of(options) as client:
-        found = await client.check_access()
+    client = client_of(options)
+    try:
+        found = await client.check_access()  # without connect(), which takes a role
+    finally:
+        await client.close()
     if print_structured(found, options.output):
         return 0
     if not found.client:

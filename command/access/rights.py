@@ -2,37 +2,42 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from quorumlog.command.shell.completions import complete_topics
 from quorumlog.command.shell.options import Options
+from quorumlog.proto import identity
 
 if TYPE_CHECKING:
     from quorumlog.client.base.access import Rights
 
+BUILT_IN = frozenset(identity.ROLES)
 ROLES = click.argument("roles", metavar="ROLES")
 TOPICS = click.option(
     "--topics",
     metavar="NAME,...",
+    multiple=True,
     shell_complete=complete_topics,
     help="only for these topics; * stands for any characters (default: all, and the whole cluster)",
 )
 GROUPS = click.option(
     "--groups",
     metavar="NAME,...",
+    multiple=True,
     help="for these consumer groups (default: all, if for all topics)",
 )
 PRODUCERS = click.option(
-    "--producers", metavar="NAME,...", help="for these names of producers (default: the same)"
+    "--producers", metavar="NAME,...", multiple=True, help="for these names of producers (default: the same)"
 )
 
 
 def rights_of(options: Options) -> dict[str, Any]:
     """Return them as the client takes them."""
     return {
-        "roles": _split(options.roles),
+        "roles": _split([options.roles]),
         "topics": _split(options.topics),
         "groups": _split(options.groups),
         "producers": _split(options.producers),
@@ -41,15 +46,22 @@ def rights_of(options: Options) -> dict[str, Any]:
 
 def columns(rights: Rights) -> list[str]:
     """Return the cells for a table: roles, topics, groups, producers."""
-    usual = "-" if rights.topics else "all"
+    if any(role not in BUILT_IN for role in rights.roles):  # see `role ls` for what a named role covers
+        everything = (
+            "as in the role" if BUILT_IN.isdisjoint(rights.roles) else "all; named roles: as in the role"
+        )
+    else:
+        everything = "all"
+    usual = "-" if rights.topics else everything
     cells = (rights.groups, rights.producers)
     return [
         ",".join(rights.roles),
-        ",".join(rights.topics) or "all",
+        ",".join(rights.topics) or everything,
         *(",".join(each) or usual for each in cells),
     ]
 
 
-def _split(text: str | None) -> list[str] | None:
-    """An empty text stays one: the client refuses it, since it might have been a variable that is not set."""
-    return None if text is None else [each for each in text.split(",") if each]
+def _split(texts: Sequence[str]) -> list[str] | None:
+    """The client refuses an empty text: it might have been a variable that is not set."""
+    names = [[each.strip() for each in text.split(",") if each.strip()] for text in texts]
+    return ([] if [] in names else [each for part in names for each in part]) if texts else None

@@ -19,6 +19,9 @@ if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
 
 _name = click.argument("name", metavar="NAME")
+_expiry = click.option(
+    "--expires-after", metavar="DURATION", help="the token stops working then, such as 30d (default: never)"
+)
 
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog user ls")
@@ -31,8 +34,16 @@ async def list_users(options: Options) -> int:
     if not users:
         note("no users yet; create one: quorumlog user create NAME")
         return 0
-    rows = [[each.name, ",".join(each.mechanisms), _time(each.changed_ms)] for each in users]
-    print_table(["NAME", "MECHANISMS", "CHANGED"], rows)
+    rows = [
+        [
+            each.name,
+            ",".join(each.mechanisms),
+            _time(each.changed_ms),
+            _time(each.expires_ms) if each.expires_ms else "never",
+        ]
+        for each in users
+    ]
+    print_table(["NAME", "MECHANISMS", "CHANGED", "EXPIRES"], rows)
     return 0
 
 
@@ -44,8 +55,11 @@ async def list_users(options: Options) -> int:
 )
 @_name
 @click.option("--token", is_flag=True, help="print a random token instead of asking for a password")
+@_expiry
 def create(options: Options) -> int:
     """Create a user. Asks for its password, or reads it from standard input."""
+    if options.expires_after is not None and not options.token:
+        raise click.UsageError("--expires-after needs --token")
     code = run(_set, options, None if options.token else _new_password(options), exists=False)
     note(f"user {options.name}: created; to give it rights: quorumlog grant add {options.name} ROLES")
     return code
@@ -67,6 +81,7 @@ def passwd(options: Options) -> int:
     example="quorumlog user token billing > billing.token",
 )
 @_name
+@_expiry
 def token(options: Options) -> int:
     """Replace a user's password or token with a random token, and print it. It cannot be shown again."""
     code = run(_set, options, None, exists=True)
@@ -110,7 +125,7 @@ async def _set(options: Options, password: str | None, *, exists: bool) -> int:
     async with client_of(options) as client:
         await _expect(client, options.name, exists=exists)
         if password is None:
-            say(await client.issue_token(options.name))
+            say(await client.issue_token(options.name, expires_after=options.expires_after))
         else:
             await client.set_password(options.name, password)
     return 0

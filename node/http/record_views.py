@@ -21,6 +21,7 @@ from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
+from quorumlog.node.service.throttle import ASKING, READING
 from quorumlog.proto import service_pb2
 from quorumlog.proto.reason import Reason
 
@@ -38,6 +39,7 @@ class RecordViews:
         self._executor = raft_group.executor
         self._topics = services.topics
         self._fetch = services.fetch
+        self._throttle = services.throttle
         self._live_tails = live_tails
         self._scans = 0
 
@@ -63,7 +65,7 @@ class RecordViews:
             for place, position in zip(places, positions, strict=True)
         ]
         scan = Scan(self._executor, wanted, limit, in_brief)
-        await self._run(scan, walks)
+        await self._run(viewer, scan, walks)
         left = sum(walk.left for walk in walks)
         numbers = places[0].topic.topic_id, *(walk.position for walk in walks)
         return JSONResponse(
@@ -82,7 +84,7 @@ class RecordViews:
         partition, offset = (query.as_number(name, given[name]) for name in ("partition", "offset"))
         place = await self._topics.find_partition(given["topic"], partition, HttpCall(viewer))
         scan = Scan(self._executor, RecordFilter({}), 1, in_full)
-        await self._run(scan, [Walk(self._reader, place, offset, backwards=False)])
+        await self._run(viewer, scan, [Walk(self._reader, place, offset, backwards=False)])
         if not scan.records or scan.records[0]["offset"] != offset:
             problem = f"{place.topic.name}/{partition} has no readable record at offset {offset}"
             raise Refusal(Reason.OFFSET_OUT_OF_RANGE, problem)
@@ -95,7 +97,11 @@ class RecordViews:
         events = self._live_tails.open(places, last, resume, lambda: viewer.require(places[0].topic.name))
         return StreamingResponse(events, media_type="text/event-stream")
 
-    async def _run(self, scan: Scan, walks: Sequence[Walk]) -> None:
+    async def _run(self, viewer: Caller, scan: Scan, walks: Sequence[Walk]) -> None:
+        """What a search reads counts against the viewer's quotas, whether it matches or not."""
+        owner = viewer.identity.name if viewer.identity is not None else HttpCall.owner
+        await self._throttle.allow(owner, ASKING, 1)
+        await self._throttle.allow(owner, READING, 0)
         if self._scans >= SCANS_MAX:
             raise Refusal(Reason.BUSY, f"{self._scans} searches are running on this node: try again")
         self._scans += 1
@@ -103,6 +109,7 @@ class RecordViews:
             await scan.run(walks)
         finally:
             self._scans -= 1
+            self._throttle.owe(owner, READING, sum(walk.read_bytes for walk in walks))
 
     async def _places(self, request: Request, viewer: Caller) -> list[Place]:
         name, partition = request.path_params["topic"], query.number(request, "partition")

@@ -134,7 +134,8 @@ class Access:
                 self._log("denied", problem)
                 raise Refusal(Reason.UNAUTHENTICATED, problem)
         if time.time() >= self._certified.expires_s:
-            problem = f"the certificate of {self._certified.identity} has expired"
+            kind = "token" if self._certified.identity.user_version else "certificate"
+            problem = f"the {kind} of {self._certified.identity} has expired"
             self._log("denied", problem)
             raise Refusal(Reason.UNAUTHENTICATED, problem)
 

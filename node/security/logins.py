@@ -71,6 +71,8 @@ class Logins:
         certified = await asyncio.shield(login.check)  # other calls may wait for it, too
         if certified is None:
             raise Refusal(Reason.UNAUTHENTICATED, _WRONG)
+        if time.time() >= certified.expires_s:
+            raise Refusal(Reason.UNAUTHENTICATED, f"the token of {certified.identity} has expired")
         return certified
 
     def close(self) -> None:
@@ -112,4 +114,4 @@ class Logins:
             audit("login_failed", is_denied=True, caller=user.name if user else "", peer=peer, why=_WRONG)
             return None
         self._attempts.succeeded(peer, user.name)
-        return Certified(Identity(user.name, user_version=user.version), math.inf)
+        return Certified(Identity(user.name, user_version=user.version), user.expires_ms / 1000 or math.inf)

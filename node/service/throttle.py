@@ -82,6 +82,11 @@ class Throttle:
             await asyncio.sleep(left_s)
         return self._held(owner, kind, began_s)
 
+    def owe(self, owner: str, kind: str, size: int) -> None:
+        """Charge the owner for what it has got already: its next request waits for that."""
+        if self._charge(owner, kind, size):
+            self._paid_s[_client(owner), kind] += size / self._limit(owner, kind)[0]
+
     def _held(self, owner: str, kind: str, since_s: float) -> int:
         held_s = asyncio.get_running_loop().time() - since_s
         _, pattern = self._limit(owner, kind)

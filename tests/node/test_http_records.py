@@ -181,3 +181,13 @@ def test_filters(name: str, hit: str, miss: str) -> None:
     assert not RecordFilter({name: miss}).matches(record)
     for odd in (None, b"", b"\xff", b"[" * 20_000, b"9" * 10_000):
         assert not RecordFilter({name: hit}).matches(Record(odd))
+
+
+async def test_a_search_counts_against_quotas_though_nothing_matches(node, client):
+    await client.create_topic("users", 1)
+    await node.produce(batch_of("users", [bytes(100_000)]))
+    await client.set_quota("http", consume_bytes_per_s=1_000)
+    assert (await step(node, key="none")).status == 200
+    refused = await step(node, key="none")
+    assert refused.status != 200
+    assert "beyond its quota" in refused.text

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import threading
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from quorumlog.client import (
     AsyncClient,
     InvalidRequest,
     PermissionDenied,
+    QuorumlogError,
     Tls,
     Unauthenticated,
     UnknownOption,
@@ -389,3 +391,22 @@ async def test_neither_groups_nor_ids_reveal_names(node: LocalNode, ops: AsyncCl
         for call in calls:
             assert await call.code() is CODE.PERMISSION_DENIED, await call.details()
             assert "secret" not in await call.details()
+
+
+@pytest.mark.integration
+async def test_a_token_expires_also_on_open_connections(node, ops, alice):
+    token = Tls(alice.ca, token=await ops.issue_token("alice", expires_after="3s"))
+    (user,) = await ops.list_users()
+    assert 0 < user.expires_ms - user.changed_ms <= 3_000
+    async with (
+        AsyncClient(login_address(node), tls=token) as client,
+        client.producer(delivery_timeout_ms=1_500) as producer,
+    ):
+        await producer.send("orders", b"in time")
+        await asyncio.sleep(user.expires_ms / 1000 + 0.1 - time.time())
+        with pytest.raises(QuorumlogError, match=r"the token of .* has expired"):
+            await producer.send("orders", b"late")
+        with pytest.raises(Unauthenticated, match=r"the token of .* has expired"):
+            await client.list_topics()
+    await ops.issue_token("alice")
+    assert (await ops.list_users())[0].expires_ms == 0

@@ -20,6 +20,7 @@ class Walk:
     def __init__(self, reader: Reader, place: Place, position: int, *, backwards: bool) -> None:
         self.place = place
         self.backwards = backwards
+        self.read_bytes = 0
         self._reader = reader
         self._end = place.partition.next_offset
         self.position = min(position, self._end)
@@ -52,6 +53,7 @@ class Walk:
         return self._batches.pop() if self._batches else None
 
     async def _read(self, selected: Selection) -> None:
+        self.read_bytes += selected.size
         batches = service_pb2.FetchResponse.FromString(await self._reader.message(selected)).batches
         if not self.backwards:
             self._batches = [each for each in reversed(batches) if end_of(each) > self.position]

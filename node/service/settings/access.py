@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 from quorumlog.machine.result import AccessChanged
 from quorumlog.node.config.grants import GrantTable, granted, why_allowed
@@ -21,6 +22,7 @@ from quorumlog.proto.protocol import Method
 from quorumlog.proto.reason import Reason
 
 _KINDS = ("topic", "group", "producer")
+_LIFETIME_MS_MAX = 1000 * 365 * 86_400_000
 
 
 class AccessService:
@@ -42,13 +44,18 @@ class AccessService:
         operation = entry_pb2.Operation(**{kind: getattr(request, kind)})
 
         async def apply(left_s: float) -> bytes:
+            if kind == "set_user":
+                lifetime_ms = min(request.expires_after_ms, _LIFETIME_MS_MAX)
+                operation.set_user.expires_ms = lifetime_ms and time.time_ns() // 1_000_000 + lifetime_ms
             async with self._changing:
                 self._check(call.caller, operation, may_open=request.may_open)
                 committed, result = await run_alone(self._raft_group, operation, left_s)
             assert isinstance(result, AccessChanged), f"the result of a change is not {result!r}"
             audit("access", caller=str(call.caller.identity or ""), change=_shown(operation))
             token = token_at(self._machine, committed.index)
-            return pb.ChangeAccessResponse(token=token, grant_id=result.grant_id).SerializeToString()
+            return pb.ChangeAccessResponse(
+                token=token, grant_id=result.grant_id, expires_ms=operation.set_user.expires_ms
+            ).SerializeToString()
 
         left_s = call.time_left_s(self._write_timeout_s)
         return await self._router.submit(Write(Method.CHANGE_ACCESS, raw, call, left_s, apply))
@@ -131,7 +138,9 @@ class AccessService:
 
 def _described(user: entry_pb2.User) -> pb.UserDescription:
     mechanisms = [each.mechanism for each in user.verifiers]
-    return pb.UserDescription(name=user.name, mechanisms=mechanisms, changed_ms=user.changed_ms)
+    return pb.UserDescription(
+        name=user.name, mechanisms=mechanisms, changed_ms=user.changed_ms, expires_ms=user.expires_ms
+    )
 
 
 def _shown(operation: entry_pb2.Operation) -> str:
