@@ -112,7 +112,7 @@ def make_consensus(
         election_timeout_s_min=config.raft.election_timeout_s_min,
         election_timeout_s_max=config.raft.election_timeout_s_max,
         heartbeat_s=config.raft.heartbeat_s,
-        retention=config.log.retention,
+        replay_bytes=config.log.retention.replay_bytes,
         scrub_bytes_per_s=config.log.scrub_bytes_per_s,
         scrub_period_s=config.log.scrub_period_s,
         tls=certificates,

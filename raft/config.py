@@ -7,9 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from quorumlog.proto import entry_pb2
-
 DAY_S: Final = 86_400.0
+REPLAY_BYTES: Final = 1 << 30
 NODE_ID_BYTES_MAX: Final = 255  # a short name; the hard state holds one
 
 
@@ -27,39 +26,6 @@ class PeerTls(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class RetentionLimits:
-    """The minimum that retention keeps, by this node's configuration. None: no limit."""
-
-    size_bytes: int | None = None  # of the newest log files
-    age_s: float | None = None
-    # Of the newest log files, for nodes that were away, though nothing in them can be read any more.
-    replay_bytes: int = 1 << 30
-    reclaim_within_s: float = DAY_S  # until deleted topics begin to leave the disks
-    clean_undo_s: float = 3_600.0  # so long a compaction can be undone, and the disks keep what it took out
-
-    @property
-    def any(self) -> bool:
-        """Does the whole log have a limit?"""
-        return self.size_bytes is not None or self.age_s is not None
-
-    def agreed(self, limits: Mapping[int, int]) -> RetentionLimits:
-        """Return them with what the cluster has set, by entry_pb2.LogLimit."""
-        if not limits:
-            return self
-        seconds = {limit: value / 1000 for limit, value in limits.items()}
-        return RetentionLimits(
-            limits.get(entry_pb2.LOG_RETENTION_BYTES, self.size_bytes) or None,
-            seconds.get(entry_pb2.LOG_RETENTION_AGE_MS, self.age_s) or None,
-            limits.get(entry_pb2.LOG_REPLAY_BYTES, self.replay_bytes),
-            seconds.get(entry_pb2.LOG_RECLAIM_WITHIN_MS, self.reclaim_within_s),
-            seconds.get(entry_pb2.LOG_CLEAN_UNDO_MS, self.clean_undo_s),
-        )
-
-
-KEEP_EVERYTHING: Final = RetentionLimits()
-
-
-@dataclass(frozen=True, slots=True)
 class RaftConfig:
     """One member. Addresses are host:port."""
 
@@ -73,7 +39,7 @@ class RaftConfig:
     election_timeout_s_min: float = 0.4
     election_timeout_s_max: float = 0.8
     heartbeat_s: float = 0.1
-    retention: RetentionLimits = KEEP_EVERYTHING
+    replay_bytes: int = REPLAY_BYTES  # a new node gets a longer log as files, not entry by entry
     scrub_bytes_per_s: int = 0  # 0: sealed files are checked only when they are read
     scrub_period_s: float = DAY_S
     tls: PeerTls | None = None

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from quorumlog.machine.archive.redactions import Hidden
 from quorumlog.machine.topics import UNLIMITED, TopicSettings
-from quorumlog.raft.config import RetentionLimits
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 
 

@@ -20,10 +20,10 @@ from typing import TypeVar, cast, get_args
 from quorumlog.node.config.key_source import KeyCommand, KeyFile, KeySource
 from quorumlog.node.config.parse import Address, BadValue
 from quorumlog.node.config.peer_names import PeerNames
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.config.settings import ENVIRONMENT_PREFIX, SETTINGS, Setting, nearest
 from quorumlog.node.logs.output import Format
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.raft.config import RetentionLimits
 
 CLUSTER_ID_BYTES = 16
 

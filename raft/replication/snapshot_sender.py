@@ -31,7 +31,7 @@ class SnapshotSender:
         self._network = site.host.network
         self._alarms = site.alarms
         self._members = site.members
-        self._long_bytes = site.config.retention.replay_bytes
+        self._long_bytes = site.config.replay_bytes
 
     def needs_state(self, peer_id: str, progress: Progress) -> bool:
         """Does the peer lack entries that are not kept, or all entries of a long log?"""

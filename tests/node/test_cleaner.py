@@ -10,7 +10,7 @@ import pytest
 from quorumlog.client import AsyncClient, InvalidRequest, Topic, UnknownOption, UnknownPartition
 from quorumlog.machine.topics import TopicSettings
 from quorumlog.node.cleaner import cleaner, planner, survey
-from quorumlog.raft.config import RetentionLimits
+from quorumlog.node.config.retention_limits import RetentionLimits
 from tests.node.conftest import StartNode
 from tests.node.test_compaction import until
 from tests.support.local_node import LocalNode, batch_of

@@ -9,8 +9,8 @@ from quorumlog.machine.topics import TopicSettings
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
 from quorumlog.node.cleaner.plan import Piece
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto import entry_pb2
-from quorumlog.raft.config import RetentionLimits
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 
 MIB = 1 << 20

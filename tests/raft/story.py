@@ -16,10 +16,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from quorumlog.node.config.retention_limits import KEEP_EVERYTHING, RetentionLimits
 from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, PeerMessage, SegmentFile
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.config import KEEP_EVERYTHING, RetentionLimits
 from quorumlog.raft.network.wire import PREFIX
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.frame import Frame

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto.peer_pb2 import SEGMENT_STATE, FetchSegment
-from quorumlog.raft.config import RetentionLimits
 from quorumlog.raft.replication.proposal_set import Outcome
 from quorumlog.raft.upkeep.copying import script_runner, segment_server
 from quorumlog.raft.upkeep.copying.completer import RETRY_S

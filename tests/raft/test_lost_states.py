@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.base.status import Role
-from quorumlog.raft.config import RetentionLimits
 from quorumlog.raft.replica import Replica
 from quorumlog.raft.upkeep.copying.segment_server import ServedFile
 from quorumlog.storage.errors import StateLost

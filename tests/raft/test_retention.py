@@ -9,9 +9,9 @@ from functools import partial
 
 import pytest
 
+from quorumlog.node.config.retention_limits import KEEP_EVERYTHING, RetentionLimits
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.config import KEEP_EVERYTHING, RetentionLimits
 from quorumlog.raft.replica import Replica
 from quorumlog.raft.upkeep.retention import PATIENCE_S
 from quorumlog.raft.upkeep.retention_clock import RetentionClock

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED
-from quorumlog.raft.config import RetentionLimits
 from quorumlog.storage.errors import Damaged
 from tests.raft.story import SMALL, Story
 from tests.simulation.node import GROUP

@@ -11,7 +11,7 @@ import traceback
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from quorumlog.raft.config import KEEP_EVERYTHING
+from quorumlog.node.config.retention_limits import KEEP_EVERYTHING
 from quorumlog.storage.keyring import NO_KEYS
 from quorumlog.storage.log import Log, LogOptions
 from tests.simulation.api import Calls

@@ -20,6 +20,7 @@ from quorumlog.machine.machine import LogMachine
 from quorumlog.machine.result import CommandResult
 from quorumlog.node.config.data_directory import DirectoryRefused, open_directory
 from quorumlog.node.config.node_config import Limits
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -33,7 +34,7 @@ from quorumlog.raft.base.errors import (
 )
 from quorumlog.raft.base.fatal import Fatal
 from quorumlog.raft.base.status import Role
-from quorumlog.raft.config import RaftConfig, RetentionLimits
+from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
 from quorumlog.raft.engine.hard_state import HardState
 from quorumlog.raft.replica import Replica
@@ -126,7 +127,7 @@ class Process:
                 directory_id=node.directory_id,
                 listen=f"{node.name}:{PORT}",
                 listeners={"client": f"{node.name}:{CLIENT_PORT}"},
-                retention=node.cluster.retention if node.retention is None else node.retention,
+                replay_bytes=(node.retention or node.cluster.retention).replay_bytes,
                 **{"election_timeout_s_max": ELECTION_TIMEOUT_S_MAX, **node.settings},
             ),
             self.log,

@@ -13,8 +13,9 @@ from typing import Final
 
 from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, QuorumlogError, TopicExists
 from quorumlog.node.cleaner import cleaner, planner
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.raft.config import DAY_S, RetentionLimits
+from quorumlog.raft.config import DAY_S
 from quorumlog.raft.replication import snapshot_sender
 from quorumlog.storage.log import LogOptions
 from tests.simulation.bit_rot import BitRot, has_bit_rot

@@ -11,7 +11,7 @@ import pytest
 
 from quorumlog.client import DeletesMissed
 from quorumlog.node.cleaner import cleaner, planner
-from quorumlog.raft.config import RetentionLimits
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.upkeep.copying import archive_keeper
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.storage.log import LogOptions

@@ -8,8 +8,8 @@ from typing import Final
 
 import pytest
 
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.base.part import Part
-from quorumlog.raft.config import RetentionLimits
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log import LogOptions

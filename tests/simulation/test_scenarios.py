@@ -8,9 +8,9 @@ import pytest
 from google.protobuf.message import Message
 
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED
-from quorumlog.raft.config import RetentionLimits
 from quorumlog.storage.log import LogOptions
 from tests.simulation.clients import ATTEMPT_TIMEOUT_S, Client, Producer
 from tests.simulation.cluster import Cluster
