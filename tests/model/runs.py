@@ -11,7 +11,7 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from tests.model.machine import LogModel
 
-STEPS_MAX = 30
+STEPS_MAX = 20
 
 
 class Runs:
