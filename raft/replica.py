@@ -46,6 +46,7 @@ from quorumlog.raft.upkeep.disk_watch import DiskWatch
 from quorumlog.raft.upkeep.syncer import Syncer
 from quorumlog.raft.upkeep.upkeep import Upkeep
 from quorumlog.raft.upkeep.vote_room import VoteRoom
+from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.log import Log
 
 logger = logging.getLogger(__name__)
@@ -422,6 +423,9 @@ class Replica:
 
     def engine_durable_index(self) -> int:
         return self.site.durability.countable_index
+
+    def engine_found_disk_full(self, error: NoSpace) -> None:
+        self.alarms.disk_full(error)
 
     def engine_applies(self) -> bool:
         return self.applier.apply()

@@ -6,6 +6,7 @@ belongs to which log index. `Engine` takes over the rest (docs/raft.md tells why
     override                        instead
     __getEntries                    one (None, index, term) stub; only durable entries can be committed
     __sendAppendEntries             nothing: each tick of the replica sends what its progress allows
+    __onBecomeLeader                the same, but a follower again if the disk has no room for its first entry
     __applyLogEntries               the replica applies, bounded per tick
     __deleteEntriesFrom             never: admission truncates a conflict before delivery
     __doApplyCommand, __parseChangeClusterRequest, __loadDumpFile    never: they unpickle
@@ -40,6 +41,7 @@ from pysyncobj.transport import Transport
 
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.config import RaftConfig
+from quorumlog.storage.errors import NoSpace
 
 VERSION: Final = "0.3.17"
 
@@ -52,9 +54,9 @@ CONTRACT: Final = {
     "overridden": (
         "getEntries", "sendAppendEntries", "applyLogEntries", "deleteEntriesFrom", "doApplyCommand",
         "parseChangeClusterRequest", "loadDumpFile", "tryLogCompaction", "connectedToAnyone",
-        "generateRaftTimeout",
+        "generateRaftTimeout", "onBecomeLeader",
     ),
-    "called": ("onMessageReceived",),
+    "called": ("onMessageReceived", "setState"),
     "module": ("createJournal", "createPoller", "PIPE_NOTIFIER_ENABLED", "monotonicTime", "random"),
 }  # fmt: skip
 
@@ -72,6 +74,9 @@ class EngineDelegate(Protocol):
 
     def engine_sends(self, peer_id: str, message: dict[str, Any]) -> None:
         """The engine has something to say to a peer."""
+
+    def engine_found_disk_full(self, error: NoSpace) -> None:
+        """An entry of this node's own could not be written."""
 
     def engine_applies(self) -> bool:
         """Apply committed entries, within a bound; True if anything was applied."""
@@ -345,13 +350,22 @@ class Engine(SyncObj):  # type: ignore[misc]
             peer_id, {"type": "request_vote", "term": term, "last_log_index": 0, "last_log_term": -1}
         )
 
-    def append(self, command: Any, callback: Callable[[Any, int], None]) -> None:
-        """Append a command. The same call empties the engine's queue: no command waits or is forwarded."""
+    def append(self, command: Any, callback: Callable[[Any, int], None]) -> bool:
+        """Append a command. The same call empties the engine's queue: no command waits or is forwarded.
+
+        False: the disk is full, and nothing has changed. On a copy-on-write file system that can happen in
+        space that was allocated before.
+        """
         assert self.leads
         last = self._journal.last_index
         self._applyCommand(command, callback)
-        while self._journal.last_index == last:  # it does nothing if its clock jumps between two looks at it
-            super()._checkCommandsToApply()
+        try:
+            while self._journal.last_index == last:  # it does nothing if its clock jumps between two looks
+                super()._checkCommandsToApply()
+        except NoSpace as error:
+            self._delegate.engine_found_disk_full(error)
+            return False
+        return True
 
     def _peer(self, name: str) -> PeerNode:
         """One object per name, for good: the engine's tables are keyed by it."""
@@ -378,6 +392,14 @@ class Engine(SyncObj):  # type: ignore[misc]
             return []
         term = self._journal.term_at(fromIDx)
         return [] if term is None else [(None, fromIDx, term)]
+
+    def _SyncObj__onBecomeLeader(self) -> None:
+        try:
+            super()._SyncObj__onBecomeLeader()
+        except NoSpace as error:  # no peer has heard of this leadership: the term stays without a leader
+            self._SyncObj__setState(_ROLES.index(Role.FOLLOWER))
+            self.forget_leader()
+            self._delegate.engine_found_disk_full(error)
 
     def _SyncObj__sendAppendEntries(self) -> None:
         pass

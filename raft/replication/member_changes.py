@@ -210,16 +210,16 @@ class MemberChanges:
         assert changed <= 1, "more than one voter would change at once"
         payload = encode(members.values(), self._current.next_number)
         rolls = self._journal.next_rolls(len(payload))
-        if not self._alarms.ensure_space(len(payload), 1, rolls=rolls):
+        index, term = self._journal.last_index + 1, self._engine.term
+        landed = partial(self._landed, pending, index, term)
+        has_room = self._alarms.ensure_space(len(payload), 1, rolls=rolls)
+        if not (has_room and self._engine.append(Draft(layout.KIND_MEMBERSHIP, (payload,)), landed)):
             if pending is not None:
                 pending.resolve(NoSpace("the leader's disk is full"))
             return
         self._is_own = pending is None
-        index, term = self._journal.last_index + 1, self._engine.term
         if pending is not None:
             pending.proposed = True
-        landed = partial(self._landed, pending, index, term)
-        self._engine.append(Draft(layout.KIND_MEMBERSHIP, (payload,)), landed)
         self._appended()
 
     def _landed(

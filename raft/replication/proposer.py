@@ -76,11 +76,12 @@ class Proposer:
                     continue  # nothing else would wake for those behind it
             index = self._journal.last_index + 1
             term = self._engine.term
-            policy = self._durability.policy
-            proposals.proposed(index, term, group, policy)
             self._stages.appended(index, group[0].queued_at)
             landed = partial(self._landed, index, term, self._clock())
-            self._engine.append(draft, landed)
+            if not self._engine.append(draft, landed):
+                _refuse_for_space(group, keeps_urgent=False)
+                continue
+            proposals.proposed(index, term, group, self._durability.policy)
             assert self._journal.last_index == index
 
     def _has_room(self, draft: Draft, ensure: Callable[..., bool]) -> bool:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from quorumlog.raft.base.alarms import Alarm
-from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, OutcomeUnknown, RaftError, Stopping
+from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, NoSpace, OutcomeUnknown, RaftError, Stopping
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.raft.consensus import Consensus
 from tests.raft.test_membership import settled, up
@@ -115,4 +115,40 @@ def test_a_follower_that_finds_no_room_after_all_takes_nothing_and_says_so(clust
     cluster.run_until(lambda: bool(outcomes))
     cluster.run_until(cluster.converged)
     assert follower.running
+    cluster.check()
+
+
+@pytest.mark.parametrize("ask", [remove, propose])
+def test_a_leader_that_finds_no_room_after_all_refuses_and_stays(
+    cluster: Cluster, ask: Callable[[Consensus, list[str]], Awaitable[object]]
+) -> None:
+    """On a copy-on-write file system, allocated space is no promise."""
+    leader = settled(cluster)
+    cluster.run_until(cluster.converged)
+    cluster.run(1.0)
+    others = sorted(name for name in cluster.names if name != leader.name)
+    leader.disk.fail("pwritev", errno.ENOSPC, name=".log")
+    refused = leader.loop.spawn(_outcome(ask(leader.consensus, others)))
+    cluster.run_until(refused.done)
+    assert isinstance(refused.result(), NoSpace)
+    again = leader.loop.spawn(_outcome(ask(leader.consensus, others)))
+    cluster.run_until(again.done)
+    assert not isinstance(again.result(), RaftError)
+    assert cluster.leader is leader
+    cluster.check()
+
+
+def test_a_winner_without_room_for_its_first_entry_stays_a_follower(cluster: Cluster) -> None:
+    leader = settled(cluster)
+    cluster.run_until(cluster.converged)
+    cluster.run(1.0)
+    others = [node for node in cluster.nodes.values() if node is not leader]
+    for node in others:
+        node.disk.fail("pwritev", errno.ENOSPC, name=".log")
+    leader.kill()
+    cluster.run_until(lambda: cluster.leader in others)
+    outcomes = cluster.propose(cluster.leader)
+    cluster.run_until(lambda: bool(outcomes))
+    assert not isinstance(outcomes[0], RaftError)
+    assert all(node.running for node in others)
     cluster.check()
