@@ -131,9 +131,9 @@ def test_a_leader_that_finds_no_room_after_all_refuses_and_stays(
     refused = leader.loop.spawn(_outcome(ask(leader.consensus, others)))
     cluster.run_until(refused.done)
     assert isinstance(refused.result(), NoSpace)
-    again = leader.loop.spawn(_outcome(ask(leader.consensus, others)))
-    cluster.run_until(again.done)
-    assert not isinstance(again.result(), RaftError)
+    outcomes = cluster.propose(leader)
+    cluster.run_until(lambda: bool(outcomes))
+    assert not isinstance(outcomes[0], RaftError)
     assert cluster.leader is leader
     cluster.check()
 
