@@ -16,9 +16,9 @@ COPY . .
 # wheel of pip can run itself.
 RUN python3 -m venv --without-pip /opt/quorumlog \
     && if [ -d wheels ]; then \
-        /opt/quorumlog/bin/python3 "$(echo wheels/pip-*.whl)/pip" install --no-index --find-links wheels "quorumlog[server,cli,otel]"; \
+        /opt/quorumlog/bin/python3 "$(echo wheels/pip-*.whl)/pip" install --no-index --find-links wheels "quorumlog[server,cli,otel,s3]"; \
     else \
-        python3 -m pip --python /opt/quorumlog/bin/python3 install --no-cache-dir ".[server,cli,otel]"; \
+        python3 -m pip --python /opt/quorumlog/bin/python3 install --no-cache-dir ".[server,cli,otel,s3]"; \
     fi
 
 FROM ${BASE}

@@ -141,6 +141,8 @@ def _written(action: str, values: Mapping[str, Any], around: list[object]) -> st
 def _value(path: str, values: Mapping[str, Any]) -> object:
     if path.startswith("not "):
         return not _value(path.removeprefix("not "), values)
+    if path == 'include "quorumlog.loginPort" .' and not values["settings"]:
+        return ""
     value: Any = {"Values": values, "Release": RELEASE}
     if not path.startswith("."):
         raise ValueError(f"{path}: only .Values and .Release are known here")

@@ -26,7 +26,12 @@ VERSIONS = ("1.27", "1.37")  # the oldest in Chart.yaml, and the newest with a s
 CUSTOM = ("cert-manager.io/v1", "monitoring.coreos.com/v1", "kustomize.config.k8s.io/v1beta1")
 
 EVERYTHING = {
-    "settings": {"log.retention_age": "7d", "peers": "dns:orders-{0..4}.orders-headless:9651"},
+    "settings": {
+        "log.retention_age": "7d",
+        "log.retention_bytes": 10_000_000_000,
+        "login.listen": "0.0.0.0:9654",
+        "peers": "dns:orders-{0..4}.orders-headless:9651",
+    },
     "storage": {"class": "fast"},
     "shareHosts": True,
     "tls": {"enabled": True, "issuer": "ours"},
@@ -107,6 +112,20 @@ def test_settings_of_a_node_are_values_of_the_chart(helm: str, tmp_path: Path) -
     assert config.log.retention.age_s == 7 * 86_400
     assert list(config.members) == [f"orders-{number}" for number in range(5)]
     assert str(config.client.advertised) == "orders-1.orders-headless.default.svc:9650"
+
+
+def test_numbers_the_login_port_and_a_full_disk(helm: str, tmp_path: Path) -> None:
+    documents = rendered(helm, tmp_path, EVERYTHING, "orders")
+    specs = {(each["kind"], each["metadata"]["name"]): each["spec"] for each in documents}
+    (container,) = specs["StatefulSet", "orders"]["template"]["spec"]["containers"]
+    environment = environment_of(container, "orders-1")
+    assert environment["QUORUMLOG_LOG__RETENTION_BYTES"] == "10000000000"
+    assert environment["QUORUMLOG_LOGIN__ADVERTISED"] == "orders-1.orders-headless.default.svc:9654"
+    assert {"name": "login", "containerPort": 9654} in container["ports"]
+    for name in ("orders", "orders-headless"):
+        assert {"name": "login", "port": 9654, "targetPort": "login"} in specs["Service", name]["ports"]
+    assert {"port": "login"} in specs["NetworkPolicy", "orders"]["ingress"][0]["ports"]
+    assert container["readinessProbe"]["httpGet"]["path"] == "/readyz?exclude=disk_space"
 
 
 def test_helm_finds_no_fault_and_refuses_unknown_values(helm: str) -> None:

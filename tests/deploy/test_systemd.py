@@ -52,3 +52,7 @@ def test_a_node_that_needs_a_person_is_not_started_again() -> None:
     (line,) = (line for line in UNIT.read_text().splitlines() if line.startswith("RestartPreventExitStatus="))
     codes = sorted(map(int, line.partition("=")[2].split()))
     assert codes == sorted([EXIT_USAGE, EXIT_DIRECTORY_GONE, EXIT_SYNC_FAILED, EXIT_DAMAGED])
+
+
+def test_the_unit_leaves_proc_stat_for_the_process_metrics() -> None:
+    assert not any(line.startswith("ProcSubset=") for line in UNIT.read_text().splitlines())

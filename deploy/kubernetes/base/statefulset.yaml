@@ -104,7 +104,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet:
-              path: /readyz
+              # A node with a full disk still serves reads, and the requests that free space.
+              path: /readyz?exclude=disk_space
               port: http
             periodSeconds: 5
             timeoutSeconds: 5

@@ -17,6 +17,9 @@ spec:
         - port: grpc
         - port: http
         - port: wire
+        {{- if include "quorumlog.loginPort" . }}
+        - port: login
+        {{- end }}
     - ports:
         - port: peers
       from:

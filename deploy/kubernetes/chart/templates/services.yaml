@@ -26,6 +26,11 @@ spec:
     - name: wire
       port: 9653
       targetPort: wire
+    {{- with include "quorumlog.loginPort" . }}
+    - name: login
+      port: {{ . }}
+      targetPort: login
+    {{- end }}
 ---
 # Any node that is ready. A client that has reached one finds the others by itself.
 apiVersion: v1
@@ -50,3 +55,8 @@ spec:
     - name: wire
       port: 9653
       targetPort: wire
+    {{- with include "quorumlog.loginPort" . }}
+    - name: login
+      port: {{ . }}
+      targetPort: login
+    {{- end }}

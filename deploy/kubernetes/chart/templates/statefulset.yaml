@@ -92,7 +92,14 @@ spec:
               value: 0.0.0.0:9653
             {{- range $key, $value := .Values.settings }}
             - name: QUORUMLOG_{{ $key | upper | replace "." "__" }}
-              value: {{ $value | quote }}
+              {{- /* Helm reads every number as a float, and would print a large one as 1e+10. */}}
+              value: {{ kindIs "float64" $value | ternary (toJson $value) $value | quote }}
+            {{- end }}
+            {{- if include "quorumlog.loginPort" . }}
+            {{- if not (index .Values.settings "login.advertised") }}
+            - name: QUORUMLOG_LOGIN__ADVERTISED
+              value: $(QUORUMLOG_NODE_ID).{{ .Release.Name }}-headless.$(POD_NAMESPACE).svc:{{ include "quorumlog.loginPort" . }}
+            {{- end }}
             {{- end }}
             {{- if .Values.tls.enabled }}
             - name: QUORUMLOG_TLS__CERTIFICATE
@@ -122,6 +129,10 @@ spec:
               containerPort: 9652
             - name: wire
               containerPort: 9653
+            {{- with include "quorumlog.loginPort" . }}
+            - name: login
+              containerPort: {{ . }}
+            {{- end }}
           # A node that was killed reads the end of its log before it answers.
           startupProbe:
             httpGet:
@@ -145,7 +156,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet:
-              path: /readyz
+              # A node with a full disk still serves reads, and the requests that free space.
+              path: /readyz?exclude=disk_space
               port: http
               {{- if .Values.tls.enabled }}
               scheme: HTTPS
