@@ -65,9 +65,9 @@ def _provider(node_id: str) -> TracerProvider:
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-    attributes = {"service.instance.id": node_id}
-    if "service.name" not in OTELResourceDetector().detect().attributes:
-        attributes["service.name"] = "quorumlog"
+    defaults = {"service.name": "quorumlog", "service.instance.id": node_id}
+    given = OTELResourceDetector().detect().attributes
+    attributes = {name: given.get(name, default) for name, default in defaults.items()}
     provider = TracerProvider(resource=Resource.create(attributes), shutdown_on_exit=False)
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
     trace.set_tracer_provider(provider)
