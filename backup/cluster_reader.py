@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final
@@ -11,11 +12,14 @@ from typing import Final
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base import errors
 from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.node_route import NodeRoute
 from quorumlog.node.raft_group.backup_leases import LEASE_S
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.token import NO_TOKEN, Token
 
 FETCH_BYTES: Final = 8 << 20
+FIRST_FETCH_BYTES: Final = 256 << 10  # two seconds at 1 Mbit/s
+FETCH_S: Final = 2.0  # fetches grow while they take less, and shrink while they take more
 NEW_S: Final = 0.1
 RENEW_S: Final = LEASE_S / 4  # a renewal may fail without ending the lease
 
@@ -30,7 +34,8 @@ class ClusterReader:
         self._connection = client._connection  # only it has batches as they are stored
         self._token = NO_TOKEN
         self._lease_id = 0
-        self._leader = ""  # its address
+        self._fetch_bytes = FIRST_FETCH_BYTES
+        self._leader = NodeRoute("")
         self.overtaken: set[int] = set()
         self.is_leased = False
 
@@ -61,10 +66,12 @@ class ClusterReader:
     async def _step(self, step: service_pb2.LeaseStep) -> service_pb2.StatePiece:
         """Renew or release the lease. A failure only loses it."""
         piece = None
-        if self._leader:
-            request = service_pb2.ReadStateRequest(lease_id=self._lease_id, lease_step=step)
+        if self._leader.address:
+            request = service_pb2.ReadStateRequest(
+                lease_id=self._lease_id, lease_step=step, node_id=self._leader.node_id
+            )
             with suppress(errors.QuorumlogError, TimeoutError):
-                stream = self._connection.open_consume(Target(self._leader), request)
+                stream = self._connection.open_consume(Target(self._leader.address), request)
                 try:
                     async with asyncio.timeout(RENEW_S):
                         piece = await stream.read()
@@ -75,7 +82,7 @@ class ClusterReader:
     async def _find_leader(self) -> str:
         """Return the cluster's name."""
         status = await self._client.status()
-        self._leader = await self._connection.address_of(status.leader_id)
+        self._leader = await self._connection.route_to(status.leader_id)
         return status.cluster
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
@@ -91,8 +98,8 @@ class ClusterReader:
         return cluster, state
 
     async def _read_state(self) -> bytes:
-        request = service_pb2.ReadStateRequest(lease_id=self._lease_id)
-        stream = self._connection.open_consume(Target(self._leader), request)
+        request = service_pb2.ReadStateRequest(lease_id=self._lease_id, node_id=self._leader.node_id)
+        stream = self._connection.open_consume(Target(self._leader.address), request)
         pieces = []
         try:
             while (piece := await stream.read()) is not None:
@@ -112,13 +119,13 @@ class ClusterReader:
                 topic_id=topic.topic_id,
                 partition=partition,
                 offset=offset,
-                max_bytes=FETCH_BYTES,
+                max_bytes=self._fetch_bytes,
                 consistency=service_pb2.CONSISTENCY_SESSION,
                 after=[self._token],
                 as_stored=True,
             )
             try:
-                response = await self._connection.call(request)
+                response = await self._fetch(request)
             except errors.OffsetOutOfRange as error:  # retention goes on
                 self.overtaken.add(topic.topic_id)
                 offset = max(error.earliest, offset + 1)
@@ -131,3 +138,13 @@ class ClusterReader:
                 yield batch
                 offset = max(offset, batch.base_offset + batch.header.span)
             offset = max(offset, response.next_offset)
+
+    async def _fetch(self, request: service_pb2.FetchRequest) -> service_pb2.FetchResponse:
+        """Fetch, and fit the size of the next request to the speed of the link."""
+        began_s = time.monotonic()
+        response: service_pb2.FetchResponse = await self._connection.call(request)
+        if time.monotonic() - began_s > FETCH_S:
+            self._fetch_bytes = max(FIRST_FETCH_BYTES, self._fetch_bytes // 2)
+        elif 2 * sum(len(batch.body) for batch in response.batches) > self._fetch_bytes:
+            self._fetch_bytes = min(FETCH_BYTES, self._fetch_bytes * 2)
+        return response

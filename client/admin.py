@@ -16,6 +16,7 @@ from quorumlog.client.base.duration import duration_ms
 from quorumlog.client.comparing import Comparison, SegmentSum
 from quorumlog.client.connection.tls import check_user, password_bytes
 from quorumlog.client.consumer.options import Consistency
+from quorumlog.client.connection.node_route import NodeRoute
 from quorumlog.client.describe import (
     ClusterStatus,
     Diagnosis,
@@ -227,16 +228,17 @@ class AsyncAdmin(AsyncTopicAdmin):
     async def diagnose(self, node: str) -> Diagnosis:
         """Return what a node, given by id or address, knows of itself: its last log lines, its files."""
         deadline = self._connection.deadline()
-        address = await self._connection.address_of(node, deadline)
-        answer = await self._connection.call(service_pb2.DiagnoseRequest(), node=address, deadline=deadline)
+        route = await self._connection.route_to(node, deadline)
+        request = service_pb2.DiagnoseRequest(node_id=route.node_id)
+        answer = await self._connection.call(request, node=route.address, deadline=deadline)
         return Diagnosis(tuple(answer.log), tuple(answer.files), answer.platform)
 
     async def settings(self, node: str = "") -> tuple[Setting, ...]:
         """Return the settings of the cluster, then those of a node, given by id or address, or of any."""
         deadline = self._connection.deadline()
-        address = await self._connection.address_of(node, deadline) if node else ""
-        request = service_pb2.DescribeSettingsRequest()
-        answer = await self._connection.call(request, node=address, deadline=deadline)
+        route = await self._connection.route_to(node, deadline) if node else NodeRoute("")
+        request = service_pb2.DescribeSettingsRequest(node_id=route.node_id)
+        answer = await self._connection.call(request, node=route.address, deadline=deadline)
         return tuple(
             Setting(each.key, each.value, each.source, each.help, each.replicated) for each in answer.settings
         )

@@ -19,9 +19,13 @@ async def sum_segments(
     connection: Connection, node: str, *, bytes_per_second: int = 0, through_index: int = 0
 ) -> list[SegmentSum]:
     """Return the sums of one node, given by id or address: see AsyncClient.sum_segments()."""
-    address = await connection.address_of(node)
+    route = await connection.route_to(node)
+    address = route.address
     request = arguments.request(
-        service_pb2.SumSegmentsRequest, bytes_per_second=bytes_per_second, through_index=through_index
+        service_pb2.SumSegmentsRequest,
+        bytes_per_second=bytes_per_second,
+        through_index=through_index,
+        node_id=route.node_id,
     )
     await _check_awake(connection, address)  # unlike a stream, a call survives a replaced certificate
     stream = connection.open_consume(Target(address), request)

@@ -118,6 +118,8 @@ def _show(found: Comparison) -> None:
 
 def _verdict(found: Comparison) -> str:
     """Return the summary. A node that did not answer does not make the others unequal."""
+    if not found.nodes:
+        return "nothing was compared: no node answered"
     if not found.segments:
         return "nothing to compare: the log is empty"
     first, last = found.segments[0].base, found.last_index

@@ -19,6 +19,7 @@ from quorumlog.node.network import Network
 from quorumlog.node.node import Entrance, Node, Parts
 from quorumlog.node.observe.host import Host
 from quorumlog.node.peers.channels import Channels
+from quorumlog.node.peers.member_relay import MemberRelay
 from quorumlog.node.peers.newcomer import why_unreachable
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import Statuses
@@ -76,7 +77,8 @@ def _assemble(config: Config, make: MakeConsensus | None, entrance: Entrance, ke
         router = Router(raft_group, channels)
         describe_host = Host(config.data, certificates).describe
         statuses = Statuses(raft_group, channels, config, str(address), describe_host)
-        services = services_of(config, raft_group, router, statuses, why_unreachable)
+        members = MemberRelay(config.node_id, consensus, channels)
+        services = services_of(config, raft_group, router, statuses, why_unreachable, members)
         fronts = entrance.fronts(raft_group, services, statuses)
     except BaseException:
         log.close()

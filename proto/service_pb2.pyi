@@ -557,7 +557,7 @@ class WireHello(_message.Message):
     def __init__(self, version: _Optional[int] = ..., client_id: _Optional[str] = ..., cluster: _Optional[str] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[str] = ..., authorization: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster", "leader_id", "term", "nodes", "sync_policy", "cluster_id", "raft_group", "feature_level", "login_addresses")
+    __slots__ = ("cluster", "leader_id", "term", "nodes", "sync_policy", "cluster_id", "raft_group", "feature_level", "login_addresses", "forwards_to_members")
     class LoginAddressesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -574,6 +574,7 @@ class StatusResponse(_message.Message):
     RAFT_GROUP_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     LOGIN_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    FORWARDS_TO_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     leader_id: str
     term: int
@@ -583,7 +584,8 @@ class StatusResponse(_message.Message):
     raft_group: int
     feature_level: int
     login_addresses: _containers.ScalarMap[str, str]
-    def __init__(self, cluster: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., cluster_id: _Optional[bytes] = ..., raft_group: _Optional[int] = ..., feature_level: _Optional[int] = ..., login_addresses: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    forwards_to_members: bool
+    def __init__(self, cluster: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., cluster_id: _Optional[bytes] = ..., raft_group: _Optional[int] = ..., feature_level: _Optional[int] = ..., login_addresses: _Optional[_Mapping[str, str]] = ..., forwards_to_members: bool = ...) -> None: ...
 
 class NodeStatus(_message.Message):
     __slots__ = ("node_id", "client_address", "peer_address", "reachable", "error", "role", "term", "leader_id", "commit_index", "applied_index", "log_start", "log_end", "durable_index", "peers", "log_bytes", "segments", "version", "uptime_ms", "alarms", "members", "not_voting", "http_address", "clock_ms", "disk_free_bytes", "disk_total_bytes", "fsync_count", "fsync_p50_us", "fsync_p99_us", "open_files", "open_files_max", "certificate_expires_ms", "copies_unnoticed", "feature_level_max", "wire_address", "key_ids", "key_id", "topics_to_rewrite")
@@ -792,8 +794,10 @@ class CheckAccessResponse(_message.Message):
     def __init__(self, client: _Optional[str] = ..., allowed: bool = ..., reason: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DiagnoseRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("node_id",)
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    node_id: str
+    def __init__(self, node_id: _Optional[str] = ...) -> None: ...
 
 class DiagnoseResponse(_message.Message):
     __slots__ = ("log", "files", "platform")
@@ -846,8 +850,10 @@ class UseKeyResponse(_message.Message):
     def __init__(self, token: _Optional[bytes] = ...) -> None: ...
 
 class DescribeSettingsRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("node_id",)
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    node_id: str
+    def __init__(self, node_id: _Optional[str] = ...) -> None: ...
 
 class DescribeSettingsResponse(_message.Message):
     __slots__ = ("node_id", "settings")
@@ -1479,12 +1485,14 @@ class ForgetProducerResponse(_message.Message):
     def __init__(self, token: _Optional[bytes] = ...) -> None: ...
 
 class ReadStateRequest(_message.Message):
-    __slots__ = ("lease_id", "lease_step")
+    __slots__ = ("lease_id", "lease_step", "node_id")
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_STEP_FIELD_NUMBER: _ClassVar[int]
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
     lease_id: int
     lease_step: LeaseStep
-    def __init__(self, lease_id: _Optional[int] = ..., lease_step: _Optional[_Union[LeaseStep, str]] = ...) -> None: ...
+    node_id: str
+    def __init__(self, lease_id: _Optional[int] = ..., lease_step: _Optional[_Union[LeaseStep, str]] = ..., node_id: _Optional[str] = ...) -> None: ...
 
 class StatePiece(_message.Message):
     __slots__ = ("data", "is_leased")
@@ -1495,14 +1503,16 @@ class StatePiece(_message.Message):
     def __init__(self, data: _Optional[bytes] = ..., is_leased: bool = ...) -> None: ...
 
 class SumSegmentsRequest(_message.Message):
-    __slots__ = ("first_base", "bytes_per_second", "through_index")
+    __slots__ = ("first_base", "bytes_per_second", "through_index", "node_id")
     FIRST_BASE_FIELD_NUMBER: _ClassVar[int]
     BYTES_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     THROUGH_INDEX_FIELD_NUMBER: _ClassVar[int]
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
     first_base: int
     bytes_per_second: int
     through_index: int
-    def __init__(self, first_base: _Optional[int] = ..., bytes_per_second: _Optional[int] = ..., through_index: _Optional[int] = ...) -> None: ...
+    node_id: str
+    def __init__(self, first_base: _Optional[int] = ..., bytes_per_second: _Optional[int] = ..., through_index: _Optional[int] = ..., node_id: _Optional[str] = ...) -> None: ...
 
 class SegmentSum(_message.Message):
     __slots__ = ("base", "last_index", "bytes", "crc32c", "chain", "error")

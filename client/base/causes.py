@@ -5,6 +5,8 @@ from __future__ import annotations
 CLOSED_BY_PEER = "connection closed by the other side"
 TLS_FAILED = "TLS handshake failed"
 NOT_GRPC = "not a gRPC server"
+NO_PONG = "no answer to pings"
+_SLOW_CONNECT = "connecting took too long"
 
 # The request never left: a write that failed so was surely not applied.
 NEVER_SENT = (
@@ -18,6 +20,15 @@ NEVER_SENT = (
 )
 # The attempt failed within a round trip: asking the same node again costs no more time.
 SEEN_AT_ONCE = (*NEVER_SENT, CLOSED_BY_PEER, "connection reset")
+# Nothing at all came from the node's machine, or from its process.
+SILENT = (
+    "no route to host",
+    "network is unreachable",
+    "it takes connections and says nothing",
+    "no answer in time",
+    _SLOW_CONNECT,
+    NO_PONG,
+)
 
 # gRPC tells causes apart only in prose. Its core has used these phrases for years.
 _CAUSES = (
@@ -33,15 +44,17 @@ _CAUSES = (
     ("WRONG_VERSION_NUMBER", f"{TLS_FAILED}: it speaks plain text"),
     ("CERTIFICATE_VERIFY_FAILED", f"{TLS_FAILED}: its certificate is not of the authority given"),
     ("Handshake read failed", "connection closed during the handshake"),  # a node that starts or stops, too
+    ("Handshake timed out", _SLOW_CONNECT),
+    ("handshaker shutdown", _SLOW_CONNECT),
     ("handshake", TLS_FAILED),
     ("Trying to connect an http1.x server", f"{NOT_GRPC} (it speaks HTTP/1)"),
     ("Failed parsing HTTP/2", NOT_GRPC),
     ("before receiving SETTINGS", "it takes connections and says nothing"),
     ("Method not found", "not a quorumlog node, or of another version: it does not know the request"),
     ("Connect Failed", "cannot connect"),
-    ("Timeout occurred", "connecting took too long"),
+    ("Timeout occurred", _SLOW_CONNECT),
     ("Deadline Exceeded", "no answer in time"),
-    ("ping timeout", "no answer to pings"),
+    ("ping timeout", NO_PONG),
 )
 
 

@@ -23,11 +23,13 @@ from quorumlog.client.base.retries import Backoff, Retry, was_silent
 from quorumlog.client.connection import first_release
 from quorumlog.client.connection.endpoints import Endpoints, Route, Target, parse_servers
 from quorumlog.client.connection.link import Link, ProduceStream, ResponseStream
+from quorumlog.client.connection.node_route import NodeRoute, find_route
 from quorumlog.client.connection.reaching import reach
 from quorumlog.client.connection.similar_topics import WAIT_S, suggest
 from quorumlog.client.connection.targets import Targets
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.connection.topics import Topics
+from quorumlog.client.connection.transfer_time import record_bytes, transfer_s
 from quorumlog.client.metrics.meter import Meter
 from quorumlog.client.tracing.activation import tracing_of
 from quorumlog.proto import service_pb2
@@ -52,8 +54,9 @@ _ASK_ANOTHER = (
     errors.KeyMissing,
 )
 
-# For the status of all nodes: a node waits a second for those that do not answer.
-_LOOK_S = 1.5
+# For the status of all nodes: a node waits a second for those that do not answer. Also for a first call,
+# which takes four round trips with TLS.
+_LOOK_S = 2.0
 # How long a node may take to name its leader: it only looks into its memory.
 _PROBE_S = 0.5
 # How long closing waits for a look at the nodes. A healthy node answers within milliseconds, and the end of a
@@ -270,12 +273,12 @@ class Connection:
             try:
                 if write:
                     target = self.endpoints.for_write(time.monotonic(), self.options.route)
-                    return await self.attempt(request, target, self.attempt_s(deadline))
+                    return await self.attempt(request, target, self.attempt_s(deadline, request))
                 leader_by = self.options.route if to_leader else None
                 address = node if isinstance(node, str) else await node()
                 targets = Targets(self.endpoints, node=address, leader_by=leader_by)
                 return await targets.first_answer(
-                    lambda target: self.attempt(request, target, self.attempt_s(deadline))
+                    lambda target: self.attempt(request, target, self.attempt_s(deadline, request))
                 )
             except QuorumlogError as error:
                 pause_s = retry.after(error, time.monotonic())
@@ -293,9 +296,9 @@ class Connection:
         """
         return await Targets(self.endpoints, node=node, spread=spread).first_answer(attempt)
 
-    def attempt_s(self, deadline: Deadline) -> float:
-        """Return the seconds that one node gets to answer."""
-        return deadline.within(self.options.attempt_timeout_ms / 1000)
+    def attempt_s(self, deadline: Deadline, request: Message) -> float:
+        """Return the seconds that one node gets to answer, and that the network gets to carry the records."""
+        return deadline.within(self.options.attempt_timeout_ms / 1000 + transfer_s(record_bytes(request)))
 
     def check_usable(self) -> None:
         """Raise ClientClosed, ForkedClient, WrongEventLoop; else a call would wait for ever."""
@@ -368,6 +371,18 @@ class Connection:
 
     async def address_of(self, node: str, deadline: Deadline | None = None) -> str:
         """Return the address of a node given by id or address. Raises UnknownOption if there is none."""
+        route = await self.route_to(node, deadline)
+        return await self._advertised(node, deadline) if route.is_forwarded else route.address
+
+    async def route_to(self, node: str, deadline: Deadline | None = None) -> NodeRoute:
+        """As `address_of`, for a request that another node can forward."""
+        address = await self._advertised(node, deadline)
+        if ":" in node:
+            return NodeRoute(address)
+        look_s = (deadline or self.deadline()).within(3 * _LOOK_S) / 3  # two looks, and then the request
+        return await find_route(self, self.endpoints, node, address, look_s)
+
+    async def _advertised(self, node: str, deadline: Deadline | None) -> str:
         address = self.endpoints.address_of(text("node", node))
         if address is None and ":" in node:
             self.endpoints.learn(address := parse_servers(node)[0])
@@ -388,7 +403,7 @@ class Connection:
         address = self.endpoints.address_of(answer.leader_id) if answer.leader_id else None
         if address is None:
             raise errors.NoLeader(f"no leader that can be reached is known (leader: {answer.leader_id!r})")
-        return address
+        return await self.address_of(answer.leader_id, deadline)
 
     async def round_trips_s(self, deadline: Deadline | None = None) -> dict[str, float]:
         """Return the smallest of a few measured round trips to each node that answers, by address.
@@ -410,7 +425,7 @@ class Connection:
         for _ in range(_ROUND_TRIPS):
             start_s = time.monotonic()
             try:
-                await self.look_at(address, _PROBE_S)
+                await self.look_at(address, _LOOK_S)
             except QuorumlogError:
                 return None
             trips.append(time.monotonic() - start_s)

@@ -179,6 +179,11 @@ class Endpoints:
         turned.sort(key=lambda each: max(each.not_before_s, each.quiet_until_s, now_s))  # stable
         return [endpoint.address for endpoint in turned]
 
+    def answers(self, address: str) -> bool:
+        """Return whether this one answered when it was last asked."""
+        endpoint = self._table.get(address)
+        return endpoint is not None and endpoint.reached and not endpoint.failures
+
     def address_of(self, node: str) -> str | None:
         """Return the address of a node given by id or by address, or None if it is not known."""
         if node in self._table:

@@ -1,4 +1,4 @@
-"""gRPC channels: one per address for calls, others for streams, and new ones when certificates change."""
+"""gRPC channels: one per address for small calls, others for records, new ones for new certificates."""
 
 from __future__ import annotations
 
@@ -23,20 +23,30 @@ _OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_send_message_length", MESSAGE_BYTES_MAX),
     # gRPC's own pauses of 1 s to 2 min between connection attempts would be most of a failover.
     ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 1000),  # no pause: the time that one attempt, with its handshake, gets
+    # No pause, but the time that one attempt gets. With TLS it takes three or four round trips.
+    ("grpc.min_reconnect_backoff_ms", 2000),
     ("grpc.max_reconnect_backoff_ms", 1000),
     # A name is looked up again with each attempt: gRPC's own pause of 30 s would outlast a node that moves.
     ("grpc.dns_min_time_between_resolutions_ms", 100),
     # Each client of a process has its own connections, and with them its own flow-control windows.
     ("grpc.use_local_subchannel_pool", 1),
-    # A node whose network is cut says nothing: pings notice it within 5 s. Nodes permit two a second.
-    ("grpc.keepalive_time_ms", 3_000),
-    ("grpc.keepalive_timeout_ms", 2_000),
-    ("grpc.http2.ping_timeout_ms", 2_000),  # newer versions of gRPC go by this one: a minute by default
     ("grpc.http2.max_pings_without_data", 0),
     # Nodes are reached directly: a proxy variable in the environment is meant for other traffic.
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),  # the client retries: it knows which requests may be repeated
+)
+# A node whose network is cut says nothing: pings notice it within 3 s. Nodes permit two a second.
+_CALL_OPTIONS: tuple[tuple[str, int], ...] = (
+    ("grpc.keepalive_time_ms", 1_000),
+    ("grpc.keepalive_timeout_ms", 2_000),
+    ("grpc.http2.ping_timeout_ms", 2_000),  # newer versions of gRPC go by this one: a minute by default
+    ("grpc.keepalive_permit_without_calls", 1),  # silence_watch.py goes by this connection
+)
+# Here pings wait behind records. They only have to notice that this one connection is lost.
+_STREAM_OPTIONS: tuple[tuple[str, int], ...] = (
+    ("grpc.keepalive_time_ms", 3_000),
+    ("grpc.keepalive_timeout_ms", 30_000),
+    ("grpc.http2.ping_timeout_ms", 30_000),
 )
 
 # Opens a channel to an address in place of gRPC: an embedded log's.
@@ -73,9 +83,21 @@ class Channels:
         """Return the methods of a connection to an address. The first call opens it. Raises ForkedClient."""
         self._renew()
         if (address, number) not in self._channels:
-            channel = self._opened(address)
+            channel = self._opened(address, number)
             self._channels[address, number] = channel, Methods(channel)
         return self._channels[address, number][1]
+
+    def is_connected(self, address: str) -> bool:
+        """Return whether the connection for calls is up, so that the node answers pings."""
+        if self._open_channel is not None:
+            return True
+        channel, _ = self._channels.get((address, FOR_CALLS), (None, None))
+        return channel is not None and channel.get_state() is grpc.ChannelConnectivity.READY
+
+    def retire_streams(self, address: str) -> None:
+        """Open new connections for new streams to an address: those in use may be dead."""
+        for key in [key for key in self._channels if key[0] == address and key[1] != FOR_CALLS]:
+            self._retire(self._channels.pop(key)[0])
 
     def look_again(self) -> None:
         """Have the next call check whether the TLS files were replaced: a node refused those in use."""
@@ -105,13 +127,14 @@ class Channels:
             await channel.close()
         self._channels = {}
 
-    def _opened(self, address: str) -> Any:
+    def _opened(self, address: str, number: int) -> Any:
         if self._open_channel is not None:
             return self._open_channel(address)
         forking.use_grpc()
+        options = [*self._options, *(_CALL_OPTIONS if number == FOR_CALLS else _STREAM_OPTIONS)]
         if self._credentials is None:
-            return grpc.aio.insecure_channel(address, options=self._options)
-        return grpc.aio.secure_channel(address, self._credentials, options=self._options)
+            return grpc.aio.insecure_channel(address, options=options)
+        return grpc.aio.secure_channel(address, self._credentials, options=options)
 
     def _renew(self) -> None:
         """Open new channels for new calls if the TLS files were replaced; old channels finish their calls."""

@@ -9,20 +9,24 @@ from typing import Any
 
 import grpc.aio
 from google.protobuf.message import Message
+from grpc_health.v1 import health_pb2
 
-from quorumlog.client.base import errors
+from quorumlog.client.base import causes, errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ProduceStream, Response, being_cancelled, lost
 from quorumlog.client.connection.tls import Tls
+from quorumlog.client.connection.transfer_time import SMALL_BYTES, record_bytes
 from quorumlog.client.grpc.channels import Channels, OpenChannel
 from quorumlog.client.grpc.credentials import login_metadata
 from quorumlog.client.grpc.methods import Methods
+from quorumlog.client.grpc.silence_watch import SilenceWatch
 from quorumlog.client.grpc.stream_places import StreamPlaces
 from quorumlog.client.grpc.translate import from_rpc, leader_of
 from quorumlog.proto import protocol, service_pb2
 
 _NO_FORWARD = (protocol.NO_FORWARD, "1")
+_PROBE_S = 2.0  # as long as one attempt to connect may take
 
 _Metadata = tuple[tuple[str, str | bytes], ...]
 
@@ -43,6 +47,7 @@ class GrpcLink:
         self._has_tls = tls is not None
         self._channels = Channels(f"{client_id} quorumlog-python", tls, open_channel)
         self._places = StreamPlaces()
+        self._watch = SilenceWatch(self._channels, self._is_silent)
         self._login = login_metadata(tls)
         self._login_addresses: dict[str, str] = {}  # by client address
         self._common: _Metadata = self._login  # of every call
@@ -56,8 +61,13 @@ class GrpcLink:
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         """See Link."""
-        method = self._channels.methods(self._dialled(target)).call(type(request))
-        call = method(request, timeout=timeout_s, metadata=self._metadata(target))
+        if record_bytes(request) > SMALL_BYTES:
+            call = self._begin(
+                target, lambda methods: partial(methods.call(type(request)), request, timeout=timeout_s)
+            )
+        else:
+            method = self._channels.methods(self._dialled(target)).call(type(request))
+            call = method(request, timeout=timeout_s, metadata=self._metadata(target))
         try:
             message = await call
         except grpc.aio.AioRpcError as error:
@@ -70,7 +80,7 @@ class GrpcLink:
                 raise
             if self._closed:
                 raise errors.ClientClosed("the client was closed") from None
-            raise lost(target.address, "the call was cancelled") from None
+            raise self._cancelled(call, target.address, "call") from None
         if isinstance(message, service_pb2.StatusResponse):
             self.learn(message)
         return Response(message, leader_of(await call.trailing_metadata()))
@@ -95,6 +105,7 @@ class GrpcLink:
     async def close(self) -> None:
         """See Link."""
         self._closed = True
+        await self._watch.close()
         await self._channels.close()
 
     def _dialled(self, target: Target) -> str:
@@ -104,6 +115,10 @@ class GrpcLink:
         return (_NO_FORWARD, *self._common) if target.no_forward else self._common
 
     def _open(self, target: Target, method_of: Callable[[Methods], Callable[..., Any]]) -> GrpcStream:
+        return GrpcStream(self, self._begin(target, method_of), target.address, self._dialled(target))
+
+    def _begin(self, target: Target, method_of: Callable[[Methods], Callable[..., Any]]) -> Any:
+        """Begin a stream or a large call, on a connection for such."""
         address = self._dialled(target)
         number = self._places.take(address)
         try:
@@ -112,7 +127,21 @@ class GrpcLink:
             self._places.give_back(address, number)
             raise
         call.add_done_callback(lambda _: self._places.give_back(address, number))
-        return GrpcStream(self, call, target.address)
+        self._watch.add(address, call)
+        return call
+
+    async def _is_silent(self, address: str) -> bool:
+        """Return True if nothing comes from a node. A refusal is an answer."""
+        check = self._channels.methods(address).call(health_pb2.HealthCheckRequest)
+        try:
+            await check(health_pb2.HealthCheckRequest(), timeout=_PROBE_S, metadata=self._common)
+        except grpc.aio.AioRpcError as error:
+            is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+            return is_late or causes.cause_of(error.details() or "") in causes.SILENT
+        return False
+
+    def _cancelled(self, call: Any, address: str, noun: str) -> QuorumlogError:
+        return lost(address, causes.NO_PONG if call in self._watch.ended else f"the {noun} was cancelled")
 
     def _has_renewed(self, error: QuorumlogError) -> bool:
         """Say whether a node refused a certificate whose files were replaced meanwhile."""
@@ -132,10 +161,11 @@ class GrpcLink:
 class GrpcStream(ProduceStream):
     """See ResponseStream and ProduceStream."""
 
-    def __init__(self, link: GrpcLink, call: Any, address: str) -> None:
+    def __init__(self, link: GrpcLink, call: Any, address: str, dialled: str) -> None:
         self._link = link
         self._call = call
         self._address = address
+        self._dialled = dialled
         self._accepted = False
 
     async def accepted(self) -> bool:
@@ -165,7 +195,8 @@ class GrpcStream(ProduceStream):
         except asyncio.CancelledError:
             if being_cancelled():
                 raise
-            raise lost(self._address, "the stream was cancelled") from None
+            raise self._link._cancelled(self._call, self._address, "stream") from None
+        self._link._watch.heard(self._dialled)
         return None if response is grpc.aio.EOF else response
 
     async def write(self, request: bytes) -> bool:

@@ -107,6 +107,7 @@ class Request:
     correlation: int
     batches: list[Batch]
     sent_s: float
+    size: int  # of the batches' bodies
 
 
 @dataclass(slots=True)
@@ -138,6 +139,7 @@ class ProducerCore:
     _failures: int = 0  # in a row
     _attempts: deque[Attempt] = field(default_factory=lambda: deque(maxlen=MAX_ATTEMPTS_KEPT))
     _next_correlation: int = 1
+    answered_s: float = float("-inf")  # when the last response came
     _sent_records: int = 0  # in the last request
 
     @property
@@ -243,7 +245,7 @@ class ProducerCore:
             self._active[key] = stream
         if not taken:
             return None
-        request = Request(self._next_correlation, taken, now_s)
+        request = Request(self._next_correlation, taken, now_s, size)
         try:
             traces = [batch.span.wire(at) for at, batch in enumerate(taken) if batch.span is not None]
             message = produce_request(pieces, request.correlation, timeout_ms, traces)
@@ -268,6 +270,7 @@ class ProducerCore:
         if len(response.results) != len(request.batches):
             raise ValueError(f"expected {len(request.batches)} results, got {len(response.results)}")
         self.in_flight.popleft()
+        self.answered_s = now_s
         policy = POLICY_NAMES[response.sync_policy]
         for batch, result in zip(request.batches, response.results, strict=True):
             stream = self._streams[batch.topic, batch.partition]

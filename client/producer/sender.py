@@ -13,6 +13,7 @@ from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ProduceStream, lost
+from quorumlog.client.connection.transfer_time import transfer_s
 from quorumlog.client.metrics import catalogue, gauges
 from quorumlog.client.producer.core import ProducerCore
 from quorumlog.client.producer.deliveries import ended
@@ -291,10 +292,12 @@ class Sender:
         self.arm()
 
     def _overdue_s(self) -> float:
-        """Return when the oldest request under way has waited for too long."""
+        """Return when the oldest request has waited for too long. Its turn began with the last response."""
         if not self._core.in_flight:
             return float("inf")
-        return self._core.in_flight[0].sent_s + self._connection.options.attempt_timeout_ms / 1000
+        oldest = self._core.in_flight[0]
+        allowed_s = self._connection.options.attempt_timeout_ms / 1000 + transfer_s(oldest.size)
+        return max(oldest.sent_s, self._core.answered_s) + allowed_s
 
     def _suspect_s(self) -> float:
         """Return when to suspect the leader of being asleep, if nothing comes.

@@ -29,7 +29,7 @@ from quorumlog.proto.wire.frames import NUMBERS, VERSION
 
 log = logging.getLogger("quorumlog.client")
 
-_DIAL_S: Final = 2.0
+_DIAL_S: Final = 5.0  # with TLS four round trips, while records may fill the link
 _AGAIN_S: Final = 5.0  # after a connection that did not come about
 _LATE_S: Final = 0.2  # how long calls wait for the first connection that is being made
 

@@ -67,6 +67,7 @@ class Statuses:
             cluster_id=self._machine.birth_id,
             raft_group=RAFT_GROUP,
             feature_level=self._machine.feature_level,
+            forwards_to_members=True,
             login_addresses={client: login for client, login in logins.items() if client and login},
         )
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from typing import Protocol
 
 from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.config.node_config import Config
@@ -72,6 +73,16 @@ class CallGate:
         return (consensus.leader_id or "", address) if address is not None else None
 
 
+class MemberRouter(Protocol):
+    """Finds the member that a request names. See node/peers/member_relay.py."""
+
+    def unary(self, path: str, here: UnaryMethod) -> UnaryMethod:
+        """Return a method that forwards the requests for other members, and gives the rest to `here`."""
+
+    def stream(self, path: str, here: ServerStreamMethod) -> ServerStreamMethod:
+        """The same for a method with a stream of responses."""
+
+
 @dataclass(frozen=True, slots=True)
 class Services:
     """See the module."""
@@ -98,13 +109,17 @@ class Services:
     keys: KeyService
     throttle: Throttle
     cleaner: Cleaner
+    members: MemberRouter | None
 
     @property
     def unary(self) -> Mapping[str, UnaryMethod]:
         """The methods with one request and one response."""
         limited = self.throttle.limited
         limited_ones = {path: limited(method) for path, method in self._of_clients.items()}
-        return {**limited_ones, **self._of_operators}
+        methods = {**limited_ones, **self._of_operators}
+        return {
+            path: self.members.unary(path, each) if self.members else each for path, each in methods.items()
+        }
 
     @property
     def _of_clients(self) -> Mapping[str, UnaryMethod]:
@@ -159,10 +174,13 @@ class Services:
     @property
     def server_stream(self) -> Mapping[str, ServerStreamMethod]:
         """The methods with one request and a stream of responses."""
-        return {
+        methods: dict[str, ServerStreamMethod] = {
             "/quorumlog.v1.Log/Consume": self.fetch.consume,
             "/quorumlog.v1.Cluster/SumSegments": self.checksums.sum_segments,
             "/quorumlog.v1.Cluster/ReadState": self.state.read,
+        }
+        return {
+            path: self.members.stream(path, each) if self.members else each for path, each in methods.items()
         }
 
     @property
@@ -189,6 +207,7 @@ def services_of(
     router: WriteRouter,
     statuses: StatusSource,
     look_for: Callable[[str, float], Awaitable[str]] | None = None,
+    members: MemberRouter | None = None,
 ) -> Services:
     """Return the services of one node. `look_for`: see ClusterService."""
     throttle = Throttle(raft_group.machine)
@@ -222,4 +241,5 @@ def services_of(
         keys=KeyService(raft_group, router, statuses, config.limits.produce_timeout_s),
         throttle=throttle,
         cleaner=Cleaner(raft_group, config.log),
+        members=members,
     )

@@ -45,6 +45,7 @@ _OK: Final = "OK"
 _GONE: Final = "CANCELLED"  # unless the call ends otherwise: the caller is gone
 # A client whose machine has vanished is noticed after that time without an answer to the kernel's questions.
 _SILENT_S: Final = 30
+_PONG_S: Final = 1.0  # clients give up a node after five seconds of silence
 
 
 class Office(Protocol):
@@ -90,6 +91,8 @@ class NodeConnection(WireConnection):
         self._tasks: dict[int, asyncio.Task[None]] = {}  # by number of the call
         self._streams: dict[int, Stream] = {}
         self._told: tuple[str, str] | None = None  # the leader that the client knows of
+        self._is_midway = False  # the last bytes completed no frame
+        self._pong_s = 0.0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """See asyncio."""
@@ -104,9 +107,21 @@ class NodeConnection(WireConnection):
             return
         self._patience = asyncio.get_running_loop().call_later(_HELLO_S, self.transport.abort)
 
+    def data_received(self, data: bytes) -> None:
+        """See asyncio. While a large request trickles in, the client's pings wait behind it: answer unasked."""
+        self._is_midway, was_midway = True, self._is_midway
+        now_s = time.monotonic()
+        if not was_midway:
+            self._pong_s = now_s + _PONG_S
+        elif now_s >= self._pong_s and self._hello is not None:
+            self._pong_s = now_s + _PONG_S
+            self.send(Kind.PONG, 0)
+        super().data_received(data)
+
     def received(self, frame: Frame) -> None:
         """See WireConnection."""
         kind, number, payload = frame
+        self._is_midway = False
         if kind == Kind.MESSAGE:
             if (stream := self._streams.get(number)) is not None:
                 stream.arrived(payload)

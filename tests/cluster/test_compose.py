@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+import zipfile
 from collections.abc import Iterator
 from functools import partial
 from ipaddress import ip_address
+from pathlib import Path
 
 import docker
 import pytest
@@ -141,3 +145,24 @@ def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: Compos
         promised = load.finish()
     for name in NODES:
         check_replica(nodes.replica(name), "moved", promised)
+
+
+def test_commands_reach_every_node_through_a_follower(nodes: ComposeCluster, tmp_path: Path) -> None:
+    leader = nodes.wait_for_leader()
+    address = next(nodes.addresses[name] for name in NODES if name != leader)
+
+    def run(*words: str) -> str:
+        command = [sys.executable, "-m", "quorumlog", *words, "-s", address]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    with Client(address) as client:
+        for name in NODES:
+            assert {each.key: each.value for each in client.settings(name)}["node_id"] == name
+    assert "on 3 nodes: all equal" in run("verify")
+    run("backup", "create", str(tmp_path / "backup"))
+    run("debug", "bundle", str(tmp_path / "bundle.zip"))
+    with zipfile.ZipFile(tmp_path / "bundle.zip") as bundle:
+        assert {f"{name}/log.txt" for name in NODES} <= set(bundle.namelist())
+    assert nodes.container(leader).exec_run(["python3", "-c", "import boto3"]).exit_code == 0

@@ -208,7 +208,7 @@ class Reader:
         self._fetching.arrived(cursor, response)
 
     async def _fetched(self, request: service_pb2.FetchRequest, target: Target) -> service_pb2.FetchResponse:
-        timeout_s = self._connection.options.attempt_timeout_ms / 1000
+        timeout_s = self._connection.attempt_s(self._connection.deadline(), request)
         response: service_pb2.FetchResponse = await self._connection.attempt(request, target, timeout_s)
         return response
 

@@ -1,0 +1,66 @@
+"""SilenceWatch: ends streams and large calls whose node has fallen silent.
+
+Pings on their own connections cannot tell: on a slow link they wait behind the data. The connection for small
+calls has no such queue, so its pings speak for the node. When it is down, one call decides.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+from weakref import WeakSet
+
+from quorumlog.client.grpc.channels import Channels
+
+_LOOK_S: Final = 0.5  # a look reads the state of a channel, and sends nothing
+
+
+class SilenceWatch:
+    """See the module. `ended`: the calls that it has cancelled."""
+
+    def __init__(self, channels: Channels, is_silent: Callable[[str], Awaitable[bool]]) -> None:
+        self.ended: WeakSet[Any] = WeakSet()
+        self._channels = channels
+        self._is_silent = is_silent
+        self._calls: dict[str, set[Any]] = {}  # by address
+        self._heard: set[str] = set()  # since their probes began
+        self._probes: dict[str, asyncio.Task[None]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    def add(self, address: str, call: Any) -> None:
+        """Watch a call until it is done."""
+        calls = self._calls.setdefault(address, set())
+        calls.add(call)
+        call.add_done_callback(calls.discard)
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look)
+
+    def heard(self, address: str) -> None:
+        """Take note that a response has come."""
+        self._heard.add(address)
+
+    async def close(self) -> None:
+        """Stop watching."""
+        self._calls.clear()
+        probes = list(self._probes.values())
+        for probe in probes:
+            probe.cancel()
+        await asyncio.gather(*probes, return_exceptions=True)
+
+    def _look(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._calls = {address: calls for address, calls in self._calls.items() if calls}
+        self._probes = {address: probe for address, probe in self._probes.items() if not probe.done()}
+        self._timer = loop.call_later(_LOOK_S, self._look) if self._calls else None
+        for address in self._calls.keys() - self._probes.keys():
+            if not self._channels.is_connected(address):
+                self._probes[address] = loop.create_task(self._probe(address))
+
+    async def _probe(self, address: str) -> None:
+        self._heard.discard(address)
+        if await self._is_silent(address) and address not in self._heard:
+            self._channels.retire_streams(address)
+            for call in self._calls.pop(address, set()).copy():
+                self.ended.add(call)
+                call.cancel()
