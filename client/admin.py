@@ -14,9 +14,9 @@ from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User, grants_of, roles_of, wire_rights
 from quorumlog.client.base.duration import duration_ms
 from quorumlog.client.comparing import Comparison, SegmentSum
+from quorumlog.client.connection.node_route import NodeRoute
 from quorumlog.client.connection.tls import check_user, password_bytes
 from quorumlog.client.consumer.options import Consistency
-from quorumlog.client.connection.node_route import NodeRoute
 from quorumlog.client.describe import (
     ClusterStatus,
     Diagnosis,

@@ -533,12 +533,49 @@ class PartitionMeasure(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., bytes: _Optional[int] = ..., first_append_time_ms: _Optional[int] = ..., last_append_time_ms: _Optional[int] = ..., dead_bytes: _Optional[int] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
-    __slots__ = ("local", "timeout_ms")
+    __slots__ = ("local", "timeout_ms", "with_figures")
     LOCAL_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    WITH_FIGURES_FIELD_NUMBER: _ClassVar[int]
     local: bool
     timeout_ms: int
-    def __init__(self, local: bool = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    with_figures: bool
+    def __init__(self, local: bool = ..., timeout_ms: _Optional[int] = ..., with_figures: bool = ...) -> None: ...
+
+class Figures(_message.Message):
+    __slots__ = ("records_out", "bytes_out", "queues")
+    class Queue(_message.Message):
+        __slots__ = ("group_id", "ready", "delayed", "in_flight")
+        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+        READY_FIELD_NUMBER: _ClassVar[int]
+        DELAYED_FIELD_NUMBER: _ClassVar[int]
+        IN_FLIGHT_FIELD_NUMBER: _ClassVar[int]
+        group_id: int
+        ready: int
+        delayed: int
+        in_flight: int
+        def __init__(self, group_id: _Optional[int] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., in_flight: _Optional[int] = ...) -> None: ...
+    class RecordsOutEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
+    class BytesOutEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
+    RECORDS_OUT_FIELD_NUMBER: _ClassVar[int]
+    BYTES_OUT_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    records_out: _containers.ScalarMap[int, int]
+    bytes_out: _containers.ScalarMap[int, int]
+    queues: _containers.RepeatedCompositeFieldContainer[Figures.Queue]
+    def __init__(self, records_out: _Optional[_Mapping[int, int]] = ..., bytes_out: _Optional[_Mapping[int, int]] = ..., queues: _Optional[_Iterable[_Union[Figures.Queue, _Mapping]]] = ...) -> None: ...
 
 class WireHello(_message.Message):
     __slots__ = ("version", "client_id", "cluster", "cluster_id", "node_id", "authorization")
@@ -557,7 +594,7 @@ class WireHello(_message.Message):
     def __init__(self, version: _Optional[int] = ..., client_id: _Optional[str] = ..., cluster: _Optional[str] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[str] = ..., authorization: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster", "leader_id", "term", "nodes", "sync_policy", "cluster_id", "raft_group", "feature_level", "login_addresses", "forwards_to_members")
+    __slots__ = ("cluster", "leader_id", "term", "nodes", "sync_policy", "cluster_id", "raft_group", "feature_level", "login_addresses", "forwards_to_members", "figures")
     class LoginAddressesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -575,6 +612,7 @@ class StatusResponse(_message.Message):
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     LOGIN_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
     FORWARDS_TO_MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    FIGURES_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     leader_id: str
     term: int
@@ -585,7 +623,8 @@ class StatusResponse(_message.Message):
     feature_level: int
     login_addresses: _containers.ScalarMap[str, str]
     forwards_to_members: bool
-    def __init__(self, cluster: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., cluster_id: _Optional[bytes] = ..., raft_group: _Optional[int] = ..., feature_level: _Optional[int] = ..., login_addresses: _Optional[_Mapping[str, str]] = ..., forwards_to_members: bool = ...) -> None: ...
+    figures: Figures
+    def __init__(self, cluster: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., cluster_id: _Optional[bytes] = ..., raft_group: _Optional[int] = ..., feature_level: _Optional[int] = ..., login_addresses: _Optional[_Mapping[str, str]] = ..., forwards_to_members: bool = ..., figures: _Optional[_Union[Figures, _Mapping]] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
     __slots__ = ("node_id", "client_address", "peer_address", "reachable", "error", "role", "term", "leader_id", "commit_index", "applied_index", "log_start", "log_end", "durable_index", "peers", "log_bytes", "segments", "version", "uptime_ms", "alarms", "members", "not_voting", "http_address", "clock_ms", "disk_free_bytes", "disk_total_bytes", "fsync_count", "fsync_p50_us", "fsync_p99_us", "open_files", "open_files_max", "certificate_expires_ms", "copies_unnoticed", "feature_level_max", "wire_address", "key_ids", "key_id", "topics_to_rewrite")

@@ -17,6 +17,7 @@ NEVER_SENT = (
     TLS_FAILED,
     NOT_GRPC,
     "it takes connections and says nothing",
+    _SLOW_CONNECT,
 )
 # The attempt failed within a round trip: asking the same node again costs no more time.
 SEEN_AT_ONCE = (*NEVER_SENT, CLOSED_BY_PEER, "connection reset")

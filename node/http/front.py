@@ -52,7 +52,7 @@ class HttpFront:
         self._checks = Checks(raft_group.consensus)
         self._live_tails = LiveTails(raft_group)
         metrics = Metrics(raft_group, calls, statuses, certificates, str(config.data), services)
-        self._history = History(raft_group, services.cleaner.stats)
+        self._history = History(raft_group, services.cleaner.stats, statuses.figures_of_peers)
         self._sizes = TopicSizes(raft_group)
         self._handlers = {
             **PageFiles().handlers,

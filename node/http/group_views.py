@@ -121,7 +121,7 @@ class GroupViews:
             "topics": heapq.nlargest(TOPICS_MAX, topics, key=lambda each: each["lag"]),
         }
         if group.kind == entry_pb2.GROUP_QUEUE:
-            totals = self._queues.totals(group)  # only the leader knows them
+            totals = self._queues.totals(group) or self._history.peers.queues.get(group.group_id)
             summary["queue"] = {
                 "dead": sum(each.dead for each in group.topics.values()),
                 "expired": sum(each.expired for each in group.topics.values()),

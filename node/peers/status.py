@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from importlib import metadata
 
 import grpc
@@ -17,6 +18,8 @@ from quorumlog.node.raft_group.session import RAFT_GROUP
 from quorumlog.node.service.cluster import sorted_members
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.raft.base.status import PeerState
+
+_FIGURES_S = 1.0  # a sample for the status page waits so long for a peer
 
 
 class Statuses:
@@ -111,18 +114,39 @@ class Statuses:
             self._describe_host(message)
         return message
 
+    async def figures_of_peers(self) -> dict[str, service_pb2.Figures]:
+        """Return the figures of every connected peer that responds in time, by node id."""
+        request = service_pb2.StatusRequest(local=True, with_figures=True)
+        found = {}
+
+        async def ask(node_id: str, address: str) -> None:
+            with suppress(grpc.aio.AioRpcError):
+                found[node_id] = (await self._status_at(address, request, _FIGURES_S)).figures
+
+        peers = [peer for peer in self._consensus.peers.values() if peer.connected]
+        await asyncio.gather(
+            *(ask(each.node_id, each.client_address) for each in peers if each.client_address)
+        )
+        return found
+
+    async def _status_at(
+        self, address: str, request: service_pb2.StatusRequest, timeout_s: float
+    ) -> service_pb2.StatusResponse:
+        method: UnaryCallable = self._channels.to(address).unary_unary("/quorumlog.v1.Cluster/Status")
+        return service_pb2.StatusResponse.FromString(
+            await method(request.SerializeToString(), timeout=timeout_s)
+        )
+
     async def _ask(self, peer: PeerState, timeout_s: float) -> service_pb2.NodeStatus:
         if peer.client_address is None:
             return _unreachable(peer, "never connected to this node, so its client address is not known")
-        request = service_pb2.StatusRequest(local=True).SerializeToString()
-        method: UnaryCallable = self._channels.to(peer.client_address).unary_unary(
-            "/quorumlog.v1.Cluster/Status"
-        )
         try:
-            raw = await method(request, timeout=timeout_s)
+            status = await self._status_at(
+                peer.client_address, service_pb2.StatusRequest(local=True), timeout_s
+            )
         except grpc.aio.AioRpcError as error:
             return _unreachable(peer, f"{error.code().name}: {error.details()}")
-        (node,) = service_pb2.StatusResponse.FromString(raw).nodes
+        (node,) = status.nodes
         return node
 
 

@@ -33,6 +33,11 @@ class Traffic:
         """The records given to readers, of all topics that exist."""
         return sum([each.records_out for each in self._by_id.values()])
 
+    @property
+    def by_id(self) -> Mapping[int, TopicTraffic]:
+        """The counters of all topics that have any."""
+        return self._by_id
+
     def of(self, topic_id: int) -> TopicTraffic:
         """Return the counters of a topic; those of a deleted one are new, and not kept."""
         found = self._by_id.get(topic_id)

@@ -18,6 +18,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.call import Call, parse
+from quorumlog.node.service.figures import FigureService
 from quorumlog.node.service.rights import audit_request
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
@@ -52,6 +53,7 @@ class ClusterService:
         raft_group: RaftGroup,
         router: WriteRouter,
         statuses: StatusSource,
+        figures: FigureService,
         config: Config,
         look_for: Callable[[str, float], Awaitable[str]] | None = None,
     ) -> None:
@@ -61,6 +63,7 @@ class ClusterService:
         self._machine = raft_group.machine
         self._router = router
         self._statuses = statuses
+        self._figures = figures
         self._config = config
         self._look_for = look_for
         self._newcomer = "", 0.0  # the node that was added last through this one, and when
@@ -72,7 +75,10 @@ class ClusterService:
         if not request.local:
             asked_s = min(request.timeout_ms / 1000, _TIMEOUT_S_MAX) if request.timeout_ms else _TIMEOUT_S
             timeout_s = call.time_left_s(asked_s)
-        return (await self._statuses.gather(timeout_s)).SerializeToString()
+        response = await self._statuses.gather(timeout_s)
+        if request.with_figures:
+            self._figures.fill(response.figures, call.caller)
+        return response.SerializeToString()
 
     async def add_member(self, raw: bytes, call: Call) -> bytes:
         """Add a node; return when it is a full member."""

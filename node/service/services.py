@@ -21,6 +21,7 @@ from quorumlog.node.service.call import BidirectionalMethod, ServerStreamMethod,
 from quorumlog.node.service.cluster import ClusterService, StatusSource
 from quorumlog.node.service.diagnosis import DiagnosisService
 from quorumlog.node.service.fetch import FetchService
+from quorumlog.node.service.figures import FigureService
 from quorumlog.node.service.group.keeper import GroupKeeper
 from quorumlog.node.service.group.service import GroupService
 from quorumlog.node.service.group.streams import GroupStreams
@@ -213,6 +214,7 @@ def services_of(
     throttle = Throttle(raft_group.machine)
     produce = ProduceService(raft_group, router, config.limits, throttle)
     keeper = GroupKeeper(raft_group)
+    queues = QueueInspection(raft_group, keeper.queues, router)
     return Services(
         gate=CallGate(raft_group, config.cluster),
         produce=produce,
@@ -226,13 +228,15 @@ def services_of(
             config.limits.produce_timeout_s,
             is_auditing=config.audit_topic_bytes is not None,
         ),
-        cluster=ClusterService(raft_group, router, statuses, config, look_for),
+        cluster=ClusterService(
+            raft_group, router, statuses, FigureService(raft_group, queues), config, look_for
+        ),
         checksums=SegmentChecksums(raft_group),
         state=StateExport(raft_group),
         upgrade=UpgradeService(raft_group, router, config.limits.produce_timeout_s),
         groups=GroupService(raft_group, router, config.limits.produce_timeout_s),
         group_streams=GroupStreams(raft_group, keeper, router),
-        queues=QueueInspection(raft_group, keeper.queues, router),
+        queues=queues,
         delays=DelayService(raft_group, router, config.limits.produce_timeout_s),
         diagnosis=DiagnosisService(config.data),
         access=AccessService(raft_group, router, config.limits.produce_timeout_s),

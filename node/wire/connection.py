@@ -108,7 +108,7 @@ class NodeConnection(WireConnection):
         self._patience = asyncio.get_running_loop().call_later(_HELLO_S, self.transport.abort)
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio. While a large request trickles in, the client's pings wait behind it: answer unasked."""
+        """See asyncio. The client's pings wait behind a large request that trickles in: answer unasked."""
         self._is_midway, was_midway = True, self._is_midway
         now_s = time.monotonic()
         if not was_midway:

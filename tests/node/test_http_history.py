@@ -13,8 +13,10 @@ from quorumlog.node.http.history.events import EVENTS_MAX, Events
 from quorumlog.node.http.history.history import History
 from quorumlog.node.http.history.series import POINTS, SERIES_MAX, SeriesSet
 from quorumlog.node.http.history.topic_watch import TopicWatch
+from quorumlog.raft.base.status import PeerState
 from tests.node.conftest import StartNode
 from tests.node.test_compaction import send, until
+from tests.node.test_http_metrics import work_on
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
 from tests.support.web import get
 
@@ -121,3 +123,26 @@ def test_a_flood_of_one_kind_keeps_the_other_events() -> None:
     for kind in ["election"] + ["cleaner"] * 1_000:
         events.add(kind, "")
     assert [each.kind for each in events.newest_first()] == ["cleaner"] * EVENTS_MAX + ["election"]
+
+
+async def test_a_follower_shows_the_reads_and_queues_of_the_leader(
+    node: LocalNode, start_node: StartNode
+) -> None:
+    follower = await start_node("n2", leads=False, http__listen="127.0.0.1:0")
+    follower.follow(node)
+    follower.engine.peers["n1"] = PeerState("n1", "h:1", True, node.address, "", 0)
+    await node.create("mails")
+    await node.produce(batch_of("mails", [b"v"] * 10))
+    await follower.http._history.sample(0)
+    await node.fetch("mails", 0)
+    await follower.http._history.sample(5)
+    assert (await ask(follower, "/topics/mails"))["rates"]["records_out"] == 2
+
+    def fail(job: object) -> None:
+        raise ValueError("no address")
+
+    async with AsyncClient(node.address) as client:
+        await work_on(client, "mails", fail)
+    await follower.http._history.sample(10)
+    queue = (await ask(follower, "/group?name=mailer"))["queue"]
+    assert queue["ready"] + queue["delayed"] + queue["in_flight"] == 10

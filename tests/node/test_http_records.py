@@ -107,6 +107,13 @@ async def test_a_step_ends_when_its_time_is_up(node: LocalNode, monkeypatch: pyt
     assert await offsets(node, value="needle") == [0]
 
 
+async def test_a_search_finds_text_that_json_has_escaped(node: LocalNode) -> None:
+    await node.create("users")
+    values = ['"Köln/😀"', r'"K\u00f6ln/\ud83d\ude00"', r'"K\u00F6ln\/\uD83D\uDE00"', r'"K\u00e4ln/😀"']
+    await node.produce(batch_of("users", [each.encode() for each in values]))
+    assert sorted(await offsets(node, value="Köln/😀")) == [0, 1, 2]
+
+
 async def test_the_loop_runs_within_a_batch(node: LocalNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pace, "SLICE_S", 0.0)
     await node.create("users")

@@ -122,6 +122,8 @@ async def test_every_view(visit: Visit, pair: tuple[LocalNode, LocalNode], size:
     await tab.is_sound("overview")
     await tab.click("td a", "orders")
     await tab.shows("ein Kaffee für Tisch 7 ☕", "tombstone", "00 01 02 03", "retention_ms")
+    if size == SIZES[0]:
+        await tab.shows("Partition / offset")
     await tab.click("summary", "<img")
     await tab.shows(f"Header {NASTY}")
     await tab.is_sound("topic")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.node.tracing.exporting import export_spans
+from quorumlog.node.tracing.exporting import _provider, export_spans
 from quorumlog.node.tracing.forward_spans import ForwardSpans
 from quorumlog.node.tracing.node_tracer import NodeTracer
 from quorumlog.node.tracing.parents import parents_in
@@ -127,3 +127,11 @@ def test_a_variable_that_makes_no_sense_stops_no_node(
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_COMPRESSION", "much")
     assert export_spans("n1", {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://c:4317"}) is None
     assert "no traces: OpenTelemetry refuses the environment: Invalid value" in caplog.text
+
+
+def test_a_given_instance_id_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("opentelemetry.trace.set_tracer_provider", lambda provider: None)
+    monkeypatch.setenv("OTEL_RESOURCE_ATTRIBUTES", "service.instance.id=eu-n1")
+    provider = _provider("n1")  # it gets no spans, and so sends nothing
+    provider.shutdown()
+    assert provider.resource.attributes["service.instance.id"] == "eu-n1"

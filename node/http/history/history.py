@@ -12,6 +12,7 @@ from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.history.lags import lags_of
 from quorumlog.node.http.history.node_watch import NodeWatch
+from quorumlog.node.http.history.peer_watch import AskPeers, PeerWatch
 from quorumlog.node.http.history.series import POINTS, STEP_S, Columns, Series, SeriesSet
 from quorumlog.node.http.history.topic_watch import STILL, Rates, TopicWatch
 from quorumlog.node.http.pace import paced
@@ -23,13 +24,14 @@ logger = logging.getLogger(__name__)
 class History:
     """All series get their points together, so each ends with the newest sample, however long it is."""
 
-    def __init__(self, raft_group: RaftGroup, cleaner: CleanerStats) -> None:
+    def __init__(self, raft_group: RaftGroup, cleaner: CleanerStats, ask_peers: AskPeers) -> None:
         self.events = Events()
         self.node_id = raft_group.consensus.node_id
         self.events.add("member", f"{self.node_id} started")
         self._machine = raft_group.machine
         self._node = NodeWatch(raft_group.consensus, cleaner, self.events)
-        self._topics = TopicWatch(raft_group, self.events)
+        self.peers = PeerWatch(raft_group.machine.topics, ask_peers)
+        self._topics = TopicWatch(raft_group, self.peers, self.events)
         self._times_s = deque[float](maxlen=POINTS)  # by the monotonic clock
         self._traffic = Series(Rates._fields)
         self._by_topic = SeriesSet(Rates._fields)
@@ -50,6 +52,7 @@ class History:
 
     async def sample(self, now_s: float) -> None:
         """Add a point to every series; `now_s` is by the monotonic clock."""
+        await self.peers.sample()
         await self._topics.sample(now_s)
         if self._counted_index != self._machine.applied_index:
             await self._count()

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.machine.topics import Topic
 from quorumlog.node.http.history.events import Events
+from quorumlog.node.http.history.peer_watch import PeerWatch
 from quorumlog.node.http.pace import paced
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
@@ -16,7 +17,7 @@ _TRIMS_S: Final = 300.0  # retention trims a busy topic every few seconds: one e
 
 
 class Rates(NamedTuple):
-    """Per second. In: applied at this node. Out: read from this node."""
+    """Per second. In: applied at this node. Out: read from any node."""
 
     records_in: float = 0.0
     records_out: float = 0.0
@@ -37,11 +38,12 @@ class _Reading(NamedTuple):
 class TopicWatch:
     """`rates` has the topics with traffic between the last two samples, by id."""
 
-    def __init__(self, raft_group: RaftGroup, events: Events) -> None:
+    def __init__(self, raft_group: RaftGroup, peers: PeerWatch, events: Events) -> None:
         self.rates: dict[int, Rates] = {}
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._traffic = raft_group.reader.traffic
+        self._peers = peers
         self._events = events
         self._readings: dict[int, _Reading] = {}
         self._trimmed_s: dict[int, float] = {}
@@ -57,7 +59,7 @@ class TopicWatch:
         # The entries that a start replays are not traffic, and their topics are not new.
         compares = self._has_caught_up
         self._has_caught_up = compares or self._has_replayed()
-        stamp = self._machine.applied_index, self._traffic.records_out
+        stamp = self._machine.applied_index, self._traffic.records_out + self._peers.records_out.total()
         rates: dict[int, Rates] = {}
         if stamp != self._stamp:
             self._stamp = stamp
@@ -86,7 +88,9 @@ class TopicWatch:
             ends += partition.next_offset
         traffic = self._traffic.of(topic.topic_id)
         archived = self._machine.archives.topics.get(topic.topic_id)
-        counters = ends, traffic.records_out, traffic.bytes_in, traffic.bytes_out
+        records_out = traffic.records_out + self._peers.records_out[topic.topic_id]
+        bytes_out = traffic.bytes_out + self._peers.bytes_out[topic.topic_id]
+        counters = ends, records_out, traffic.bytes_in, bytes_out
         return _Reading(topic.name, counters, starts, archived.archived_ms if archived else 0)
 
     def _compare(self, topic: Topic, before: _Reading | None, now: _Reading, elapsed_s: float) -> Rates:

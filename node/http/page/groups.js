@@ -41,7 +41,7 @@ function summary({ lag, members, partitions, queue, dead_letters }) {
     figures([["Lag", brief(lag)], ["Members", count(members)], ...rest]),
     queue && make("p.dim",
       dead_letters && ["Dead letters go to ", topicLink(dead_letters), ". "],
-      !("ready" in queue) && "Only the leader's page counts jobs that are ready, in flight or delayed."),
+      !("ready" in queue) && "The leader has not reported how many jobs are ready, in flight or delayed."),
   ];
 }
 

@@ -29,7 +29,7 @@ export function overview() {
   }
 
   return {
-    element: make("div", cluster, heading("Last hour", "on this node"), history.element, make("div.halves", topics, groups), events),
+    element: make("div", cluster, heading("Last hour", "traffic of the cluster; latency and storage of this node"), history.element, make("div.halves", topics, groups), events),
     showStatus: (status) => update(cluster, nodes(status)),
     refresh: () => Promise.all([
       get("history").then(history.show),

@@ -93,6 +93,9 @@ function details(topic, record) {
 
 const preview = (data) => data.text || make("span.dim", data.hex ?? "empty");
 
+export const recordHeadings = () =>
+  make("div.columns.wide", ["Partition / offset", "Time", "Key", "Value"].map((title) => make("span", title)));
+
 export function recordRow(topic, record, onOpen) {
   const body = make("div.record");
   async function ontoggle() {

@@ -4,7 +4,7 @@ import { get, query, remember, topicPath } from "./api.js";
 import { make } from "./dom.js";
 import { count, date, plural } from "./format.js";
 import { ROWS, button } from "./parts.js";
-import { recordRow } from "./record.js";
+import { recordHeadings, recordRow } from "./record.js";
 
 const STEPS = 40; // for one click: a forgotten tab must not read a terabyte
 const ROWS_MAX = 500;
@@ -47,7 +47,7 @@ export class RecordBrowser {
     };
     this.#form = make("form.card.search", { onsubmit }, fields(topic.partition_count, at),
       make("div.tools", make("button.primary", "Search"), this.#live, this.#halt, this.#note));
-    this.element = make("div", this.#form, this.#problem, this.#list, make("div.tools", this.#more));
+    this.element = make("div", this.#form, this.#problem, recordHeadings(), this.#list, make("div.tools", this.#more));
     if ("live" in at) this.#follow();
     else this.#begin();
   }

@@ -27,7 +27,7 @@ export const TOPIC_COLUMNS = [
   { title: "Records", sort: "records", cell: records },
   { title: "Size", sort: "size", cell: (topic) => bytes(topic.bytes) },
   { title: "In", sort: "in", cell: (topic) => rate(topic.rates.records_in) },
-  { title: "Out (this node)", sort: "out", look: "wide", cell: (topic) => rate(topic.rates.records_out) },
+  { title: "Out", sort: "out", look: "wide", cell: (topic) => rate(topic.rates.records_out) },
 ];
 const PARTITIONS = [
   { title: "Partition", look: "text", cell: (each) => each.partition },
@@ -74,7 +74,7 @@ export function topicView(at) {
       if (isClosed) return;
       update(top, figures([
         ["Records", records(topic)], ["Size", bytes(topic.bytes)], ["Partitions", count(topic.partition_count)],
-        ["In", rate(topic.rates.records_in)], ["Out (this node)", rate(topic.rates.records_out)],
+        ["In", rate(topic.rates.records_in)], ["Out", rate(topic.rates.records_out)],
       ]));
       history.show(series);
       showRecords(topic);

@@ -1,7 +1,7 @@
 """RecordFilter: which records a search finds. All given conditions must hold.
 
     key=order-7          the key, or its beginning: order-*
-    value=timeout        the value contains this text
+    value=timeout        the value contains this text, also with JSON's escapes: K\\u00f6ln
     header=source        the record has this header; header=source=web: with this value
     json=total > 100     the value is JSON, and the field compares so; join conditions with `and`
 
@@ -71,7 +71,7 @@ class RecordFilter:
                 raise Refusal(Reason.BAD_REQUEST, f"{name}: expected at most {_LENGTH_MAX} characters")
         self.too_large = 0
         self._key = given["key"].encode()
-        self._value = given["value"].encode()
+        self._values = _spellings(given["value"]) if given["value"] else ()
         self._header, equals, value = given["header"].partition("=")
         self._header_value = value.encode() if equals else None
         self._conditions = _parse(given["json"].strip())
@@ -80,10 +80,13 @@ class RecordFilter:
         """Return True if the record meets all conditions."""
         return (
             (not self._key or self._matches_key(record.key))
-            and self._value in (record.value or b"")
+            and (not self._values or self._contains(record.value or b""))
             and (not self._header or self._has_header(record))
             and (not self._conditions or self._matches_json(record.value or b""))
         )
+
+    def _contains(self, value: bytes) -> bool:
+        return any(each in value for each in self._values)
 
     def _matches_key(self, key: bytes | None) -> bool:
         if key is not None and self._key.endswith(b"*"):
@@ -104,6 +107,15 @@ class RecordFilter:
         except (ValueError, RecursionError):
             return False
         return all(condition.holds(document) for condition in self._conditions)
+
+
+def _spellings(text: str) -> tuple[bytes, ...]:
+    """Return the text, and the ways in which common encoders write it in a JSON string."""
+    ascii_only = json.dumps(text)[1:-1]
+    upper_case = re.sub(r"\\\\|\\u(\w{4})", lambda m: f"\\u{m[1].upper()}" if m[1] else m[0], ascii_only)
+    escaped = [json.dumps(text, ensure_ascii=False)[1:-1], ascii_only, upper_case]
+    escaped += [each.replace("/", r"\/") for each in escaped]
+    return tuple(each.encode() for each in dict.fromkeys([text, *escaped]))
 
 
 def _parse(text: str) -> list[_Condition]:

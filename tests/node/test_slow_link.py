@@ -1,0 +1,111 @@
+"""Clients with their defaults on a link that is slow, or that falls silent."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+from quorumlog.client import AsyncClient
+from quorumlog.client.base import causes, errors
+from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.grpc.link import GrpcLink
+from quorumlog.local.addresses import free_ports
+from quorumlog.proto import service_pb2
+from tests.support.local_node import batch_of
+
+BYTES_PER_S = 125_000  # 1 Mbit/s
+SEVEN_SECONDS = 7 * BYTES_PER_S  # longer than any silence that a client accepts
+
+
+@asynccontextmanager
+async def slow_link(port, address, is_up):
+    """Pass the connections to a port on to an address, slowly, while the event is set."""
+    host, _, far_port = address.rpartition(":")
+    tasks = []
+
+    async def carry(reader, writer):
+        try:
+            with suppress(OSError):
+                while data := await reader.read(BYTES_PER_S // 20):
+                    await is_up.wait()
+                    writer.write(data)
+                    await asyncio.sleep(len(data) / BYTES_PER_S)
+        finally:
+            writer.close()
+
+    async def connect(near_reader, near_writer):
+        far_reader, far_writer = await asyncio.open_connection(host, int(far_port))
+        tasks.append(asyncio.create_task(carry(near_reader, far_writer)))
+        tasks.append(asyncio.create_task(carry(far_reader, near_writer)))
+
+    server = await asyncio.start_server(connect, "127.0.0.1", port)
+    try:
+        yield
+    finally:
+        server.close()
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def read_to_the_end(stream):
+    while await stream.read() is not None:
+        pass
+
+
+@pytest.fixture
+def is_up():
+    event = asyncio.Event()
+    event.set()
+    return event
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("wire", ["grpc", "fast"])
+async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, is_up, wire):
+    port, wire_port, far_wire_port = free_ports(3)
+    address, far_wire = f"127.0.0.1:{port}", f"127.0.0.1:{far_wire_port}"
+    fast = {"wire__listen": far_wire, "wire__advertised": f"127.0.0.1:{wire_port}"} if wire == "fast" else {}
+    node = await start_node(**fast)
+    value = os.urandom(SEVEN_SECONDS)
+    await node.create("up")
+    await node.create("down")
+    await node.produce(batch_of("down", [value]))
+
+    async def send():
+        client = AsyncClient(address, route="any")
+        async with client, client.producer(enable_idempotence=False) as producer:  # so that it cannot repeat
+            await producer.send("up", value)
+
+    async def read():
+        client = AsyncClient(address, route="any")
+        async with client, client.consumer("down", end="latest", from_node=address) as consumer:
+            return [record.value async for record in consumer]
+
+    async with slow_link(port, node.address, is_up), slow_link(wire_port, far_wire, is_up):
+        _, values = await asyncio.gather(send(), read())
+    assert values == [value]
+
+
+@pytest.mark.integration
+async def test_a_stream_ends_when_its_node_falls_silent(start_node, is_up, monkeypatch):
+    monkeypatch.setattr("quorumlog.client.grpc.channels._STREAM_OPTIONS", ())  # no pings of its own
+    node, (port,) = await start_node(), free_ports(1)
+    await node.create("quiet")
+    link, target = GrpcLink("test"), Target(f"127.0.0.1:{port}")
+    async with slow_link(port, node.address, is_up):
+        await link.call(target, service_pb2.StatusRequest(local=True), 30)
+        stream = link.open_consume(target, service_pb2.ConsumeRequest(topic="quiet"))
+        assert await stream.accepted()
+        is_up.clear()
+        with pytest.raises(errors.Unavailable, match=causes.NO_PONG):
+            await read_to_the_end(stream)
+        await link.close()
+
+
+@pytest.mark.parametrize("text", ["Handshake timed out", "handshaker shutdown"])
+def test_a_slow_handshake_is_no_failure_of_tls(text):
+    assert causes.cause_of(f"failed to connect to all addresses; last error: {text}") in causes.SILENT
