@@ -19,7 +19,7 @@ from quorumlog.command.shell.node_http import get
 from quorumlog.proto import service_pb2
 
 _ANSWER_S = 3.0  # including the connection
-# For a first request, whose failure does not count: a node may just have got another certificate.
+# gRPC gives its first attempt to connect 100 ms: a node that has just got another certificate takes longer.
 _FIRST_S = 1.0
 _AGAIN_S = 0.3
 _PEERS_MS = 1_000

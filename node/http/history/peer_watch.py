@@ -1,4 +1,4 @@
-"""PeerWatch: what the other nodes add to the page: the reads that they serve, and the leader's queue counts."""
+"""PeerWatch: what the other nodes add to the page: their reads, and the leader's queue counts."""
 
 from __future__ import annotations
 
