@@ -11,6 +11,7 @@ from quorumlog.client.base.duration import Duration, duration_ms
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.base.options import TOPIC_NAMES, whole_option, with_given
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.units import size_bytes
 
 Cleanup: TypeAlias = Literal["delete", "compact"]
 
@@ -32,7 +33,7 @@ class TopicLimits:
     cleanup: Cleanup | None = None
     retention: Duration | None = None
     retention_ms: int | None = None
-    retention_bytes: int | None = None
+    retention_bytes: int | str | None = None
     retention_records: int | None = None
     min_compaction_lag: Duration | None = None
     min_compaction_lag_ms: int | None = None
@@ -40,7 +41,7 @@ class TopicLimits:
     max_compaction_lag_ms: int | None = None
     delete_retention: Duration | None = None
     delete_retention_ms: int | None = None
-    max_record_bytes: int | None = None
+    max_record_bytes: int | str | None = None
     key_guards: bool | None = None
 
     def with_config(self, config: Mapping[str, Any] | None) -> TopicLimits:
@@ -66,7 +67,16 @@ class TopicLimits:
                 setattr(settings, in_ms, duration_ms(name, duration))
         for name in (*(f"{name}_ms" for name in _DURATIONS), *_COUNTS):
             value = getattr(self, name)
+            if isinstance(value, str) and name.endswith("_bytes"):
+                value = _size(name, value)
             if value is not None:
                 # Kafka says -1 for "no limit".
                 setattr(settings, name, max(0, whole_option(name, value, -1, INT64_MAX)))
         return settings
+
+
+def _size(name: str, text: str) -> int:
+    try:
+        return size_bytes(text)
+    except ValueError as error:
+        raise UnknownOption(f"{name}: {error}") from None

@@ -8,7 +8,7 @@ import click
 
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import servers_of, tls_of
-from quorumlog.command.shell.numbers import MAX_SECONDS, real
+from quorumlog.command.shell.numbers import timeout
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
 from quorumlog.command.terminal.output import complain, note, print_structured, say
@@ -36,14 +36,14 @@ _PAUSE_S = 0.1  # between watches that a node ends at once
 @click.option("--service", default="", help='"": the node serves reads (default); "leader": it is the leader')
 @click.option(
     "--timeout",
-    type=real(MAX_SECONDS, above_zero=True),
+    type=timeout(above_zero=True),
     default=3.0,
     metavar="SECONDS",
     help="longest time for the request (default: 3)",
 )
 @click.option(
     "--wait",
-    type=real(MAX_SECONDS, above_zero=True),
+    type=timeout(above_zero=True),
     metavar="SECONDS",
     help="wait until the node serves, at most SECONDS",
 )

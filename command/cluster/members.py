@@ -10,7 +10,7 @@ from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, OUT
 from quorumlog.command.shell.completions import complete_nodes
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
-from quorumlog.command.shell.numbers import MAX_SECONDS, real
+from quorumlog.command.shell.numbers import timeout
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, command
 from quorumlog.command.terminal.node_notes import NO_ANSWER, ROLE_STYLES, notes_on
@@ -46,7 +46,7 @@ _node = click.argument(
 )
 @click.option(
     "--timeout",
-    type=real(MAX_SECONDS),
+    type=timeout(),
     default=_ADD_TIMEOUT_S,
     metavar="SECONDS",
     help=f"longest time to wait (default: {_ADD_TIMEOUT_S:g})",

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable
 
 import click
+
+from quorumlog.proto.units import duration_us, size_bytes
 
 MAX_SECONDS = 10_000_000.0  # over a hundred days; fits 63 bits in milliseconds, too
 MAX_INT32 = (1 << 31) - 1
@@ -14,16 +15,12 @@ MAX_INT63 = (1 << 62) - 1  # an offset, or a time in milliseconds
 _NODES_MAX = 9  # one machine gains nothing from more
 
 
-_SIZE = re.compile(r"(\d+(?:\.\d+)?)([kmgt]?)(i?)b?", re.IGNORECASE | re.ASCII)
-
-
 def size(text: str) -> int:
     """Return the bytes of a size such as 500kB, 5MB or 10GiB. Raises BadParameter."""
-    match = _SIZE.fullmatch(text)
-    if match is None or len(text) > 20:
-        raise click.BadParameter(f"expected a size such as 500kB, 5MB or 10GiB, got {text[:40]!r}")
-    thousand = 1024 if match[3] else 1000
-    return int(float(match[1]) * thousand ** " kmgt".index(match[2].lower() or " "))
+    try:
+        return size_bytes(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
 
 
 def whole(least: int, most: int) -> Callable[[str], int]:
@@ -71,9 +68,18 @@ def node_count(text: str) -> int:
 
 def seconds(text: str) -> float:
     """Return the seconds of a duration such as 90s or 2d12h. Raises BadParameter."""
-    from quorumlog.client.base.duration import parse_duration
-
     try:
-        return parse_duration(text).total_seconds()
+        return duration_us(text) / 1e6
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
+
+
+def timeout(*, above_zero: bool = False) -> Callable[[str], float]:
+    """Return the type of an option for a number of seconds, or a duration such as 2m."""
+    number = real(MAX_SECONDS, above_zero=above_zero)
+
+    def parse(text: str) -> float:
+        has_unit = str(text)[:1].isdecimal() and str(text)[-1].isalpha()  # a default is a float
+        return number(str(seconds(text)) if has_unit else text)
+
+    return parse

@@ -11,20 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from ipaddress import ip_address
 
-_DURATION = re.compile(r"(\d+(?:\.\d+)?)(us|ms|s|m|h|d)")
-_DURATION_UNITS_S = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
+from quorumlog.proto.units import DURATION, SIZE, duration_us, size_bytes
 
-_SIZE = re.compile(r"(\d+)(B|KiB|MiB|GiB|KB|MB|GB|)")
-_SIZE_UNITS = {
-    "": 1,
-    "B": 1,
-    "KB": 10**3,
-    "MB": 10**6,
-    "GB": 10**9,
-    "KiB": 2**10,
-    "MiB": 2**20,
-    "GiB": 2**30,
-}
+_DURATION_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 # A node's name appears in file names, addresses of metrics and on the peer wire: keep it plain and short.
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -79,27 +68,24 @@ class Address:
 
 
 def parse_duration(value: object) -> float:
-    """Return seconds from text such as `400ms`, `10s`, `1.5m`. A bare number has no unit: refused."""
-    match = _DURATION.fullmatch(value.strip()) if isinstance(value, str) else None
-    if match is None:
-        raise BadValue("a duration such as 400ms, 10s or 1m")
-    return float(match[1]) * _DURATION_UNITS_S[match[2]]
+    """Return seconds from text such as `400ms` or `1h30m`. A bare number has no unit: refused."""
+    try:
+        return duration_us(str(value)) / 1e6
+    except ValueError:
+        raise BadValue(DURATION) from None
 
 
 def parse_size(value: object) -> int:
     """Return bytes from text such as `64MiB`, or from a whole number of bytes."""
-    match = _SIZE.fullmatch(value.strip()) if isinstance(value, str) else None
-    if match is not None:
-        return int(match[1]) * _SIZE_UNITS[match[2]]
-    if isinstance(value, int) and not isinstance(value, bool) and value >= 0:
-        return value
-    raise BadValue("a size such as 64MiB, or a number of bytes")
+    try:
+        return size_bytes(str(value))
+    except ValueError:
+        raise BadValue(SIZE) from None
 
 
 def duration_text(duration_ms: int) -> str:
     """Return milliseconds as text that parse_duration() takes, in the largest unit without a remainder."""
-    units = {unit: round(size_s * 1000) for unit, size_s in _DURATION_UNITS_S.items() if size_s >= 0.001}
-    return _in_largest_unit(duration_ms, units)
+    return _in_largest_unit(duration_ms, _DURATION_UNITS_MS)
 
 
 def size_text(size: int) -> str:

@@ -141,7 +141,10 @@ def test_variables_of_other_programs_are_left_alone(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("raft.heartbeat = 100", "raft.heartbeat: expected a duration such as 400ms, 10s or 1m, got 100"),
+        (
+            "raft.heartbeat = 100",
+            "raft.heartbeat: expected a duration such as 500ms, 90s, 1h30m or 7 days",
+        ),
         ('raft.heartbeat = "0ms"', "raft.heartbeat: expected more than zero"),
         ('raft.heartbeat = "300ms"', "raft.election_timeout_min: expected at least 2 heartbeats"),
         ('raft.election_timeout_max = "400ms"', "expected more than raft.election_timeout_min"),
