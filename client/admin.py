@@ -221,6 +221,7 @@ class AsyncAdmin(AsyncTopicAdmin):
             topic=topic,
             group=group,
             producer=producer,
+            after=[self._connection.session],
         )
         answer = await self._connection.call(request)
         return AccessCheck(answer.client, answer.allowed, answer.reason, tuple(answer.roles))
@@ -237,7 +238,7 @@ class AsyncAdmin(AsyncTopicAdmin):
         """Return the settings of the cluster, then those of a node, given by id or address, or of any."""
         deadline = self._connection.deadline()
         route = await self._connection.route_to(node, deadline) if node else NodeRoute("")
-        request = service_pb2.DescribeSettingsRequest(node_id=route.node_id)
+        request = service_pb2.DescribeSettingsRequest(node_id=route.node_id, after=[self._connection.session])
         answer = await self._connection.call(request, node=route.address, deadline=deadline)
         return tuple(
             Setting(each.key, each.value, each.source, each.help, each.replicated) for each in answer.settings

@@ -105,8 +105,7 @@ class AsyncGroupAdmin(Surface):
         jobs in hand, all together. `max_per_second`: jobs given out. `max_age_ms`: older records are left
         out. `weights`: how many jobs of a topic for each one of a topic of weight 1.
         """
-        asked = arguments.request(service_pb2.DescribeGroupRequest, group=name)
-        described = await self._connection.call(asked)
+        described = await self._current(name)
         settings = changed_settings(described.settings, start, assignor, expires_after_ms, stall_ms)
         change_queue(
             settings,
@@ -142,8 +141,7 @@ class AsyncGroupAdmin(Surface):
         return await QueueView(self._connection, arguments.text("name", name)).peek(which, count)
 
     async def _pause(self, name: str, paused_for_ms: int, reason: str) -> None:
-        asked = arguments.request(service_pb2.DescribeGroupRequest, group=name)
-        described = await self._connection.call(asked)
+        described = await self._current(name)
         if described.kind != entry_pb2.GROUP_QUEUE:
             raise errors.InvalidRequest(f"group {name} is no queue: its consumers pause by themselves")
         settings = described.settings
@@ -151,6 +149,13 @@ class AsyncGroupAdmin(Surface):
             paused_for_ms += 1  # a change begins the time again
         settings.paused_for_ms, settings.pause_reason = paused_for_ms, reason
         await self._configure(name, settings)
+
+    async def _current(self, name: str) -> Any:
+        """Describe a group before its settings are written back: older ones would undo a change."""
+        fresh = self._fresh("linearizable")
+        return await self._connection.call(
+            arguments.request(service_pb2.DescribeGroupRequest, group=name, **fresh)
+        )
 
     async def _configure(
         self, name: str, settings: entry_pb2.GroupSettings, dead_letters: str | None = None

@@ -23,7 +23,7 @@ _AT_ONCE: Final = 10
 async def redrive(client: AsyncClient, group: str) -> int:
     """Return how many there were. Raises UnknownGroup."""
     call = client._connection.call
-    described = await call(service_pb2.DescribeGroupRequest(group=group))
+    described = await call(service_pb2.DescribeGroupRequest(group=group, after=[client.session_token]))
     if described.kind != entry_pb2.GROUP_QUEUE or not described.dead_letters:
         return 0
     opened = await call(service_pb2.OpenDelaysRequest(group=group), write=True)

@@ -1035,12 +1035,12 @@ class TopicAdmin(GroupAdmin):
         cleanup: Cleanup | None = None,
         retention: Duration | None = None,
         retention_ms: int | None = None,
-        retention_bytes: int | None = None,
+        retention_bytes: int | str | None = None,
         retention_records: int | None = None,
         min_compaction_lag: Duration | None = None,
         max_compaction_lag: Duration | None = None,
         delete_retention: Duration | None = None,
-        max_record_bytes: int | None = None,
+        max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
@@ -1048,7 +1048,8 @@ class TopicAdmin(GroupAdmin):
 
         Without limits, records are kept for ever. `retention`: so long at least, a timedelta or "7d"; or
         `retention_ms`. `retention_bytes`, `retention_records`: so much of the newest in each partition, as it
-        is stored. `max_record_bytes`: the most that a record may have in key, value and headers.
+        is stored. `max_record_bytes`: the most that a record may have in key, value and headers; it cannot
+        raise the nodes' `limits.record_bytes`. A size is a number of bytes, or text such as "10GB".
         `config`: options by name, dotted or not, also Kafka's if they mean the same.
 
         `cleanup="compact"`: of each key the newest record stays, within the limits. Records younger than
@@ -1084,12 +1085,12 @@ class TopicAdmin(GroupAdmin):
         cleanup: Cleanup | None = None,
         retention: Duration | None = None,
         retention_ms: int | None = None,
-        retention_bytes: int | None = None,
+        retention_bytes: int | str | None = None,
         retention_records: int | None = None,
         min_compaction_lag: Duration | None = None,
         max_compaction_lag: Duration | None = None,
         delete_retention: Duration | None = None,
-        max_record_bytes: int | None = None,
+        max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
@@ -1154,12 +1155,12 @@ class TopicAdmin(GroupAdmin):
         cleanup: Cleanup | None = None,
         retention: Duration | None = None,
         retention_ms: int | None = None,
-        retention_bytes: int | None = None,
+        retention_bytes: int | str | None = None,
         retention_records: int | None = None,
         min_compaction_lag: Duration | None = None,
         max_compaction_lag: Duration | None = None,
         delete_retention: Duration | None = None,
-        max_record_bytes: int | None = None,
+        max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:

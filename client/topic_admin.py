@@ -38,12 +38,12 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
         cleanup: Cleanup | None = None,
         retention: Duration | None = None,
         retention_ms: int | None = None,
-        retention_bytes: int | None = None,
+        retention_bytes: int | str | None = None,
         retention_records: int | None = None,
         min_compaction_lag: Duration | None = None,
         max_compaction_lag: Duration | None = None,
         delete_retention: Duration | None = None,
-        max_record_bytes: int | None = None,
+        max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
@@ -51,7 +51,8 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
 
         Without limits, records are kept for ever. `retention`: so long at least, a timedelta or "7d"; or
         `retention_ms`. `retention_bytes`, `retention_records`: so much of the newest in each partition, as it
-        is stored. `max_record_bytes`: the most that a record may have in key, value and headers.
+        is stored. `max_record_bytes`: the most that a record may have in key, value and headers; it cannot
+        raise the nodes' `limits.record_bytes`. A size is a number of bytes, or text such as "10GB".
         `config`: options by name, dotted or not, also Kafka's if they mean the same.
 
         `cleanup="compact"`: of each key the newest record stays, within the limits. Records younger than
@@ -99,12 +100,12 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
         cleanup: Cleanup | None = None,
         retention: Duration | None = None,
         retention_ms: int | None = None,
-        retention_bytes: int | None = None,
+        retention_bytes: int | str | None = None,
         retention_records: int | None = None,
         min_compaction_lag: Duration | None = None,
         max_compaction_lag: Duration | None = None,
         delete_retention: Duration | None = None,
-        max_record_bytes: int | None = None,
+        max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
@@ -188,12 +189,12 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
         cleanup: Cleanup | None = None,
         retention: Duration | None = None,
         retention_ms: int | None = None,
-        retention_bytes: int | None = None,
+        retention_bytes: int | str | None = None,
         retention_records: int | None = None,
         min_compaction_lag: Duration | None = None,
         max_compaction_lag: Duration | None = None,
         delete_retention: Duration | None = None,
-        max_record_bytes: int | None = None,
+        max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
@@ -243,7 +244,9 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
 
     async def measure_topic(self, name: str) -> tuple[PartitionMeasure, ...]:
         """Return how much of a topic the asked node stores, and from when to when. Raises UnknownTopic."""
-        request = arguments.request(service_pb2.MeasureTopicRequest, name=name)
+        request = arguments.request(
+            service_pb2.MeasureTopicRequest, name=name, after=[self._connection.session]
+        )
         answer = await self._connection.call(request)
         return tuple(
             PartitionMeasure(

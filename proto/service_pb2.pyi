@@ -507,10 +507,12 @@ class PartitionDescription(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., high_watermark: _Optional[int] = ...) -> None: ...
 
 class MeasureTopicRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "after")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    after: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, name: _Optional[str] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class MeasureTopicResponse(_message.Message):
     __slots__ = ("partitions",)
@@ -807,18 +809,20 @@ class UserDescription(_message.Message):
     def __init__(self, name: _Optional[str] = ..., mechanisms: _Optional[_Iterable[str]] = ..., changed_ms: _Optional[int] = ..., expires_ms: _Optional[int] = ...) -> None: ...
 
 class CheckAccessRequest(_message.Message):
-    __slots__ = ("client", "role", "topic", "group", "producer")
+    __slots__ = ("client", "role", "topic", "group", "producer", "after")
     CLIENT_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
     client: str
     role: str
     topic: str
     group: str
     producer: str
-    def __init__(self, client: _Optional[str] = ..., role: _Optional[str] = ..., topic: _Optional[str] = ..., group: _Optional[str] = ..., producer: _Optional[str] = ...) -> None: ...
+    after: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, client: _Optional[str] = ..., role: _Optional[str] = ..., topic: _Optional[str] = ..., group: _Optional[str] = ..., producer: _Optional[str] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class CheckAccessResponse(_message.Message):
     __slots__ = ("client", "allowed", "reason", "roles")
@@ -889,10 +893,12 @@ class UseKeyResponse(_message.Message):
     def __init__(self, token: _Optional[bytes] = ...) -> None: ...
 
 class DescribeSettingsRequest(_message.Message):
-    __slots__ = ("node_id",)
+    __slots__ = ("node_id", "after")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
     node_id: str
-    def __init__(self, node_id: _Optional[str] = ...) -> None: ...
+    after: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, node_id: _Optional[str] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class DescribeSettingsResponse(_message.Message):
     __slots__ = ("node_id", "settings")

@@ -58,10 +58,11 @@ class QueueView:
 
     async def _dead(self, count: int) -> list[QueuedRecord]:
         """Return the newest dead letters of this queue."""
-        described = await self._connection.call(pb.DescribeGroupRequest(group=self._group))
+        after = [self._connection.session]
+        described = await self._connection.call(pb.DescribeGroupRequest(group=self._group, after=after))
         if not described.dead_letters:
             return []
-        topic = await self._connection.call(pb.DescribeTopicRequest(name=described.dead_letters))
+        topic = await self._connection.call(pb.DescribeTopicRequest(name=described.dead_letters, after=after))
         found: list[QueuedRecord] = []
         for each in topic.topic.partitions:
             first = max(each.start_offset, each.high_watermark - 10 * count)

@@ -222,6 +222,8 @@ class TopicService:
         """Return how much of a topic this node stores, and from when to when."""
         request = parse(service_pb2.MeasureTopicRequest, raw)
         call.caller.require(request.name)
+        asked = raft_index_after(self._machine, request.after)
+        await self._freshness.applied(asked, deadline_of(call, WAIT_S))
         topic = await self._freshness.found(
             lambda: self._reader.topic(request.name), deadline_of(call, WAIT_S)
         )

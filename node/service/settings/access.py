@@ -107,6 +107,8 @@ class AccessService:
     async def check(self, raw: bytes, call: Call) -> bytes:
         """Say who the caller is, or whether a client may do something, and why."""
         request = parse(pb.CheckAccessRequest, raw)
+        asked = raft_index_after(self._machine, request.after)
+        await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
         caller = call.caller
         own_name = caller.identity.name if caller.identity is not None else ""
         client = request.client or own_name

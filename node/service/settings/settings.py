@@ -11,11 +11,12 @@ from typing import Final
 from quorumlog.node.config.node_config import Config, ShownSetting
 from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS, nearest
+from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import token_at
-from quorumlog.node.service.call import Call, parse
+from quorumlog.node.raft_group.session import raft_index_after, token_at
+from quorumlog.node.service.call import Call, deadline_of, parse
 from quorumlog.node.service.rights import audit_request
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
@@ -81,7 +82,9 @@ class SettingsService:
 
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """List the replicated settings, and those of this node's configuration."""
-        parse(service_pb2.DescribeSettingsRequest, raw)
+        request = parse(service_pb2.DescribeSettingsRequest, raw)
+        asked = raft_index_after(self._machine, request.after)
+        await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
         (policy,) = (name for name, number in _POLICIES.items() if number == self._machine.sync_policy)
         sync = service_pb2.Setting(
             key=SYNC,
