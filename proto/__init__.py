@@ -8,6 +8,8 @@ The lowest layer: it imports nothing of ours, does no I/O and keeps no state.
     service.proto  the services for clients (gRPC)
     batch.py       records <-> batch bytes: codecs, checksums, limits
     checksum.py    crc32c and its mask
+    units.py       durations and sizes as people write them
+    text.py        text files as people save them
 
 Generated modules are committed; `make proto` writes them and `make check` fails when they are stale.
 """

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import getpass
 import sys
+from typing import BinaryIO
 
 from quorumlog.client.base.errors import UnknownOption
+from quorumlog.proto.text import BadText, TextStream
 
 _LINE_BYTES_MAX = 4096  # longer than any valid one
 
@@ -14,10 +16,10 @@ def read_secret(path: str, source: str) -> str:
     """Return the first line of a file. Raises UnknownOption."""
     try:
         with open(path, "rb") as file:
-            line = file.readline(_LINE_BYTES_MAX)
+            secret = _first_line(file, source)
     except OSError as error:  # without the path: it may be the secret itself, given by mistake
         raise UnknownOption(f"{source}: the file cannot be read: {error.strerror}") from None
-    if not (secret := _text(line)):
+    if not secret:
         raise UnknownOption(f"{source}: the first line of the file is empty")
     return secret
 
@@ -32,7 +34,7 @@ def ask_password(user: str) -> str:
 def new_password(user: str) -> str:
     """Ask twice on a terminal; otherwise read a line of standard input. Raises UnknownOption."""
     if not sys.stdin.isatty():
-        return _text(sys.stdin.buffer.readline(_LINE_BYTES_MAX))
+        return _first_line(sys.stdin.buffer, "stdin")
     password = _ask(f"new password of {user}: ")
     if password != _ask("again: "):
         raise UnknownOption("the two passwords differ")
@@ -46,5 +48,14 @@ def _ask(prompt: str) -> str:
         raise UnknownOption("no password was entered") from None
 
 
-def _text(line: bytes) -> str:
-    return line.rstrip(b"\r\n").decode(errors="surrogateescape")
+def _first_line(file: BinaryIO, source: str) -> str:
+    stream, text = TextStream(), b""
+    try:
+        while b"\n" not in text and len(text) < _LINE_BYTES_MAX:  # in UTF-16, a line does not end with 0x0A
+            chunk = file.readline(_LINE_BYTES_MAX if not text else 1)
+            text += stream.feed(chunk, final=not chunk)
+            if not chunk:
+                break
+    except BadText as error:
+        raise UnknownOption(f"{source}: {error}") from None
+    return text.partition(b"\n")[0].rstrip(b"\r").decode(errors="surrogateescape")

@@ -31,7 +31,7 @@ def load_profiles() -> Profiles:
     if path is None:
         return Profiles()
     try:
-        return parse_profiles(path.read_text("utf-8"))
+        return parse_profiles(path.read_bytes())
     except (FileNotFoundError, NotADirectoryError):
         return Profiles()
     except ValueError as error:  # including invalid TOML

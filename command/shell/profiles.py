@@ -14,12 +14,12 @@ from __future__ import annotations
 
 import difflib
 import re
-import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
 from quorumlog.client.base.errors import UnknownOption
+from quorumlog.proto.text import toml_of
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
@@ -80,9 +80,9 @@ class Profiles:
         return replace(self, in_use=name)
 
 
-def parse_profiles(text: str) -> Profiles:
+def parse_profiles(saved: bytes) -> Profiles:
     """Parse the file. Raises ValueError, with a message for the user."""
-    content = tomllib.loads(text)
+    content = toml_of(saved)
     in_use, tables = content.pop("use", ""), content.pop("profile", {})
     if content:
         raise ValueError(f"expected `use` and `[profile.NAME]`, got {next(iter(content))!r}")

@@ -11,7 +11,6 @@ producers = ["billing"]                        # names of producers: the same
 from __future__ import annotations
 
 import re
-import tomllib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -20,6 +19,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.identity import ROLES, Identity
+from quorumlog.proto.text import BadText, toml_of
 
 _FILE_BYTES_MAX = 4 * 1024 * 1024
 _KEYS = ("clients", "roles", "topics", "groups", "producers")
@@ -169,8 +169,8 @@ def load(file: Path) -> GrantTable:
     if len(raw) > _FILE_BYTES_MAX:
         raise BadTable(f"more than {_FILE_BYTES_MAX} bytes")
     try:
-        document = tomllib.loads(raw.decode())
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        document = toml_of(raw)
+    except BadText as error:
         raise BadTable(f"not a TOML file: {error}") from error
     entries = document.pop("grant", [])
     if document or not isinstance(entries, list):

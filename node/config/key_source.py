@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import ClassVar, Final, TypeAlias
 
+from quorumlog.proto.text import BadText, utf8_of
 from quorumlog.storage.keyring import BadKeys, Keyring
 
 COMMAND_S_MAX: Final = 30.0
@@ -89,7 +90,10 @@ def _output_of(process: subprocess.Popen[bytes]) -> bytes:
 def _parse(content: bytes) -> Keyring:
     if len(content) > _TEXT_BYTES_MAX:
         raise BadKeys(f"expected at most {_TEXT_BYTES_MAX} bytes of keys")
-    keyring = Keyring.from_text(content.decode("utf-8-sig", "replace"))
+    try:
+        keyring = Keyring.from_text(utf8_of(content).decode(errors="replace"))
+    except BadText as error:
+        raise BadKeys(str(error)) from None
     if not keyring.ids:
         raise BadKeys("there is no key; create one: quorumlog key new FILE")
     return keyring

@@ -11,7 +11,6 @@ import argparse
 import difflib
 import hashlib
 import logging
-import tomllib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,6 +23,7 @@ from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.config.settings import ENVIRONMENT_PREFIX, SETTINGS, Setting, nearest
 from quorumlog.node.logs.output import Format
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
+from quorumlog.proto.text import BadText, toml_of
 
 CLUSTER_ID_BYTES = 16
 
@@ -217,10 +217,10 @@ def effective(given: Mapping[str, Given]) -> str:
 
 def _from_file(path: Path) -> dict[str, Given]:
     try:
-        document = tomllib.loads(path.read_text("utf-8"))
+        document = toml_of(path.read_bytes())
     except OSError as error:
         raise ConfigError(str(path), "", f"cannot be read: {error.strerror}") from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+    except BadText as error:
         raise ConfigError(str(path), "", f"not a TOML file: {error}") from error
     given = {}
     for key, value in _flatten(document):

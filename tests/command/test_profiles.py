@@ -34,7 +34,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @given(st.dictionaries(texts, profiles, max_size=3), texts)
 def test_written_profiles_can_be_read(by_name: dict[str, Profile], in_use: str) -> None:
     written = Profiles(by_name, in_use)
-    assert parse_profiles(profiles_text(written)) == written
+    assert parse_profiles(profiles_text(written).encode()) == written
 
 
 def test_the_file_reads_as_documented() -> None:
@@ -64,7 +64,7 @@ def test_the_file_reads_as_documented() -> None:
 )
 def test_mistakes_in_a_file_are_named(text: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
-        parse_profiles(text)
+        parse_profiles(text.encode())
 
 
 def test_an_error_names_the_file() -> None:

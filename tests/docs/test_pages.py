@@ -172,7 +172,7 @@ def read_toml(block: Block, file: Path) -> None:
         (file.parent / name).touch()
     file.write_text(block.text.replace("/etc/quorumlog", str(file.parent)))
     if "[profile." in block.text:
-        assert profiles.parse_profiles(block.text).by_name, block.where
+        assert profiles.parse_profiles(block.text.encode()).by_name, block.where
         return
     done = subprocess.run(
         [sys.executable, "-m", "quorumlog.node", "--config", str(file), "--print-config"],
