@@ -10,6 +10,7 @@ import click
 
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import client_of
+from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
 from quorumlog.command.terminal.output import counted, note, print_structured, print_table, say
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from quorumlog.client.describe import ClusterStatus
 
 _LOOK_S = 0.5
+_FILE_BYTES_MAX = 1 << 20  # more than a node reads
 
 
 @command("new", "add a new key to a file", OUTPUT, example="quorumlog key new /etc/quorumlog/keys")
@@ -39,8 +41,11 @@ def new(options: Options) -> int:
 def _append_line(path: str, line: str) -> None:
     """Append durably: records that survive a power cut need a key that does."""
     with open(path, "a+b", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-        file.seek(max(0, file.tell() - 1))
-        separator = "" if file.read(1) in (b"", b"\n") else "\n"
+        file.seek(0)
+        content = file.read(_FILE_BYTES_MAX)
+        if b"\0" in content:  # a line of UTF-8 would make the other keys unreadable
+            raise click.BadParameter(f"{path} is UTF-16 or binary: save it as UTF-8", param_hint="FILE")
+        separator = "" if content[-1:] in (b"", b"\n") else "\n"
         file.write(f"{separator}{line}\n".encode())
         file.flush()
         os.fsync(file.fileno())
@@ -106,6 +111,8 @@ async def use(options: Options) -> int:
 
     Stored records need their old keys until a rewrite has finished. Older backups always need theirs.
     """
+    if not options.rewrite:
+        warn_ignored("without --rewrite", "no_wait")
     async with client_of(options) as client:
         await client.use_key(options.key_id, rewrite=options.rewrite)
         if options.rewrite and not options.no_wait:

@@ -15,6 +15,7 @@ from quorumlog.command.shell.connection import (
     profile_of,
     settings_of,
 )
+from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
 from quorumlog.command.shell.profile_file import load_profiles, profile_path, save_profiles
@@ -53,6 +54,7 @@ def create(options: Options) -> int:
     """Save servers and certificates under a name. The first profile is in use at once."""
     from quorumlog.client.base.errors import UnknownOption
 
+    warn_ignored("on a new profile: nothing is copied", "profile")
     profiles = load_profiles()
     profile = _given(options)
     if not profile.servers:
@@ -148,6 +150,7 @@ def _described(name: str, profile: Profile, in_use: str) -> dict[str, Any]:
 def show(options: Options) -> int:
     """Show a profile; without a name, the current connection settings and their sources."""
     if options.name is not None:
+        warn_ignored("with NAME", "profile", *(each.replace("-", "_") for each in CONNECTION_OPTIONS))
         profiles = load_profiles()
         described = _described(options.name, profiles.get(options.name), profiles.in_use)
         if not print_structured(described, options.output):

@@ -7,6 +7,7 @@ import click
 from quorumlog.client import Quota
 from quorumlog.command.shell.common_options import CONNECTION, CONSISTENCY, OUTPUT
 from quorumlog.command.shell.connection import client_of
+from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import size
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
@@ -51,6 +52,8 @@ async def set_quota(options: Options) -> int:
     CLIENTS is a pattern for the names in their certificates, or for the addresses of those without one.
     --groups and --members count only for those with one.
     """
+    if options.clients.startswith(("ipv4:", "ipv6:")):
+        warn_ignored("on clients without a name", "groups", "members")
     async with client_of(options) as client:
         await client.set_quota(
             options.clients,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from typing import TYPE_CHECKING
 
@@ -12,7 +11,8 @@ from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.completions import complete_topics
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
-from quorumlog.command.shell.numbers import MAX_INT32, seconds, whole
+from quorumlog.command.shell.ignored_options import warn_ignored
+from quorumlog.command.shell.numbers import MAX_INT32, seconds, size, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, Command, Group, OneOf, Parameters, command
 from quorumlog.command.terminal.output import (
@@ -35,8 +35,6 @@ _RECORDS = 100_000
 _BATCH = 100
 _CONCURRENCY, _CONCURRENCY_OPEN = 16, 1_000
 _SIZE_MAX = 1 << 20  # the limit of a record
-_SIZE = re.compile(r"(\d+)(B|KiB|MiB)?")
-_UNITS = {"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20}
 _INTERRUPTED = 130
 
 _MODES = {
@@ -70,11 +68,10 @@ def _rate(text: str) -> float:
 
 
 def _size(text: str) -> int:
-    match = _SIZE.fullmatch(text)
-    size = int(match[1]) * _UNITS[match[2] or ""] if match is not None else 0
-    if not 1 <= size <= _SIZE_MAX:
+    found = size(text)
+    if not 1 <= found <= _SIZE_MAX:
         raise click.BadParameter(f"expected 1 to 1MiB, such as 100 or 4KiB; got {text!r}")
-    return size
+    return found
 
 
 def _options_of(mode: str) -> Parameters:
@@ -154,7 +151,9 @@ def _start(options: Options) -> int:
     if options.mode == "both" and options.size < 16:
         complain("error: --size: expected 16 or more: each value contains the time it was sent")
         return 2
-    if options.topic and options.mode != "consume":
+    if options.topic and options.mode == "consume":
+        warn_ignored("when reading an existing topic", "size", "compression")
+    elif options.topic:
         question = f"write benchmark records to {options.topic}"
         code = declined(options, f"writing to {options.topic}", question)
         if code is not None:
@@ -202,7 +201,8 @@ async def _bench(options: Options) -> int:
         asyncio.get_running_loop().remove_signal_handler(signal.SIGINT)  # the next Ctrl-C stops at once
 
     async with client_of(options) as client:
-        await client.ensure_topic(topic, options.partitions)
+        if len((await client.ensure_topic(topic, options.partitions)).partitions) != options.partitions:
+            warn_ignored("on an existing topic", "partitions")
         asyncio.get_running_loop().add_signal_handler(signal.SIGINT, interrupt)
         try:
             sides = await _measure(client, topic, load, options, stop)

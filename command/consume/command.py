@@ -13,6 +13,7 @@ import click
 from quorumlog.command.shell.common_options import CONNECTION, CONSISTENCY
 from quorumlog.command.shell.completions import complete_groups, complete_nodes, complete_topics
 from quorumlog.command.shell.connection import client_of
+from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import MAX_INT32, MAX_INT63, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
@@ -174,6 +175,7 @@ _READING = (
 )
 async def consume(options: Options) -> int:
     if options.from_beginning:
+        warn_ignored("with --from-beginning", "offset")
         options.offset = "start"
     from quorumlog.command.shell.offset_range import parse_offset
 
@@ -227,6 +229,8 @@ async def _print(
     from quorumlog.command.consume.selection import Selection
 
     selection = Selection(options.key, options.value)
+    if options.format != "json" and (options.as_json or (options.meta_only and "%" not in options.format)):
+        warn_ignored("with -J or --meta-only", "format")
     format_ = "json" if options.as_json else options.format
     show = show_of(format_, meta_only=options.meta_only, selection=selection)
     left = sys.maxsize if most is None else most

@@ -14,6 +14,7 @@ from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.base.records import Record, RecordBatch
 from quorumlog.command.consume.record_format import RecordFormat
 from quorumlog.command.consume.selection import Selection
+from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.terminal.control_bytes import visible, visible_json
 from quorumlog.command.terminal.times import local, readable
 
@@ -74,8 +75,8 @@ def pretty(record: Record) -> str:
     parts += [f"{name}: {_text(content)}" for name, content in record.headers]
     value = "null" if record.value is None else _text(record.value)
     if value.startswith(("{", "[")):
-        with suppress(ValueError, RecursionError):  # not JSON
-            value = json.dumps(json.loads(value), indent=2, ensure_ascii=False)
+        with suppress(ValueError):  # not JSON
+            value = dumps(loads(value), indented=True)
     return "  ".join(parts) + "\n" + indent(value, "  ") + "\n\n"
 
 

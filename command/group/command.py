@@ -15,6 +15,7 @@ from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, CON
 from quorumlog.command.shell.completions import complete_groups, complete_topics
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
+from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import seconds
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, OneOf, command
@@ -23,6 +24,16 @@ from quorumlog.command.terminal.output import counted, note, print_structured, p
 if TYPE_CHECKING:
     from quorumlog.client.groups import Group as ConsumerGroup
     from quorumlog.client.groups import GroupEvent, GroupPartition
+
+_QUEUE_OPTIONS = (
+    "max_attempts",
+    "dead_letters",
+    "handler_timeout",
+    "max_in_flight",
+    "max_per_second",
+    "max_age",
+    "weights",
+)
 
 _one = click.argument("group", metavar="GROUP", shell_complete=complete_groups)
 _several = click.argument("groups", nargs=-1, required=True, metavar="GROUP", shell_complete=complete_groups)
@@ -215,6 +226,8 @@ async def configure(options: Options) -> int:
             weights=_weights(options.weights),
         )
         group = await client.describe_group(options.group)
+    if group.queue is None:
+        warn_ignored(f"on {group.name}: it is not a queue", *_QUEUE_OPTIONS)
     say(f"{group.name}: start {group.start}, assignor {group.assignor}")
     return 0
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import csv
-import sys
-from collections.abc import Iterable
+import datetime as dt
 from typing import TYPE_CHECKING
 
 import click
@@ -14,7 +12,8 @@ from quorumlog.command.shell.completions import complete_files, complete_groups,
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
-from quorumlog.command.terminal.output import note, print_structured, print_table, say
+from quorumlog.command.terminal.output import counted, note, print_structured, print_table, say
+from quorumlog.command.terminal.times import local, readable
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
@@ -67,6 +66,11 @@ async def seek(options: Options) -> int:
     async with client_of(options) as client:
         offsets = await _wanted(client, options)
         before = (await client.describe_group(options.group)).offsets
+        if not options.execute:
+            await _check(client, offsets)
+        moves = [offset - before.get(place, offset) for place, offset in offsets.items()]
+        skipped, again = sum(max(0, each) for each in moves), sum(max(0, -each) for each in moves)
+        note(f"{options.group}: {counted(skipped, 'record')} to skip, {again:,} to redeliver")
         if options.execute:
             await client.seek_group(options.group, offsets)
     changes = [
@@ -83,7 +87,7 @@ async def seek(options: Options) -> int:
 async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition, int]:
     """Return the offsets that the options name. Raises UnknownOption."""
     from quorumlog.client.base.errors import UnknownOption
-    from quorumlog.command.shell.offset_range import parse_offset
+    from quorumlog.command.shell.offset_range import parse_place
 
     if (options.to is None) == (options.from_file is None):
         raise UnknownOption("give either --to or --from-file", hint="see quorumlog group seek --help")
@@ -93,33 +97,37 @@ async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition,
         if missing := sorted(set(topics) - {place.topic for place in offsets}):
             raise UnknownOption(f"--topic: the file has no offset of {', '.join(missing)}")
         return {place: offset for place, offset in offsets.items() if place.topic in topics}
-    where = parse_offset(options.to, "--to")
-    if where.end is not None:
-        raise UnknownOption(f"--to: expected one place, got {options.to!r}")
-    return await client.group_offsets_at(options.group, where.start, topics=options.topics or None)
+    where = parse_place(options.to, "--to")
+    if isinstance(where, dt.datetime):
+        note(f"{options.to} is {readable(local(where))}")
+    return await client.group_offsets_at(options.group, where, topics=options.topics or None)
 
 
 def _read(name: str) -> dict[TopicPartition, int]:
-    if name == "-":
-        return _parse(sys.stdin)
-    with open(name, newline="") as file:
-        return _parse(file)
-
-
-def _parse(lines: Iterable[str]) -> dict[TopicPartition, int]:
-    """Return the offsets of lines topic,partition,offset. Raises UnknownOption."""
     from quorumlog.client.base.errors import UnknownOption
-    from quorumlog.client.base.topic_partition import TopicPartition
+    from quorumlog.command.group.offsets_file import parse_offsets
 
-    offsets = {}
-    for number, row in enumerate(csv.reader(lines), 1):
-        try:
-            topic, partition, offset = row
-            offsets[TopicPartition(topic, int(partition))] = int(offset)
-        except ValueError:
-            problem = f"line {number}: expected topic,partition,offset, got {','.join(row)!r}"
-            raise UnknownOption(f"--from-file: {problem}") from None
-    return offsets
+    try:
+        with click.open_file(name, "rb") as file:
+            return parse_offsets(file.read())
+    except ValueError as error:
+        raise UnknownOption(f"--from-file: {error}") from None
+
+
+async def _check(client: AsyncClient, offsets: dict[TopicPartition, int]) -> None:
+    """Raise what the leader would raise with --execute."""
+    from quorumlog.client.base.errors import InvalidRequest, UnknownPartition
+
+    if not offsets:
+        raise InvalidRequest("offsets: the group has no partitions", hint="name a topic with --topic")
+    names = {place.topic for place in offsets}
+    topics = {name: await client.describe_topic(name, consistency="linearizable") for name in sorted(names)}
+    for (name, number), offset in offsets.items():
+        partitions = topics[name].partitions
+        if number >= len(partitions):
+            raise UnknownPartition(f"{name} has partitions 0 to {len(partitions) - 1}, got {number}")
+        if offset > (end := partitions[number].high_watermark):
+            raise InvalidRequest(f"{name}/{number}: offset: at most {end}, got {offset}")
 
 
 @command(

@@ -7,7 +7,7 @@ import click
 from quorumlog.command.shell.common_options import CONNECTION
 from quorumlog.command.shell.completions import complete_files, complete_topics
 from quorumlog.command.shell.connection import run
-from quorumlog.command.shell.numbers import MAX_INT32, MAX_SECONDS, real, whole
+from quorumlog.command.shell.numbers import MAX_INT32, timeout, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import OneOf, command
 
@@ -35,6 +35,7 @@ Letters for templates in -f, with text between them:
         "tail -f app.log | quorumlog produce logs",
         "quorumlog consume orders -e -J | quorumlog produce copies -J",
         "quorumlog produce orders --file orders.ndjson -z zstd",
+        "quorumlog produce orders --file orders.csv -f csv --key-field table",
         "echo 'table-7=one espresso' | quorumlog produce orders -f '%k=%v'",
         "echo now | quorumlog produce orders -k table-7 -H source:shell -o json",
     ),
@@ -61,16 +62,17 @@ Letters for templates in -f, with text between them:
 @click.option(
     "-D",
     "--delimiter",
-    default=r"\n",
     metavar="TEXT",
-    help=r"separator between records, such as '\0' (default: \n)",
+    help=r"separator between records, such as '\0' (default: LF or CRLF); for CSV, between columns",
 )
 @click.option("--whole", is_flag=True, help="send each file as one record")
+@click.option("--raw", is_flag=True, help="keep every byte: a byte order mark, UTF-16, and CR before LF")
 @click.option(
     "-f",
     "--format",
     metavar="FORMAT",
-    help="format of a line: json, as consume -J prints it, or a template such as '%k %v', see below",
+    help="json, as consume -J prints it; csv: each row becomes a JSON object, named by the header row; or "
+    "a template such as '%k %v', see below",
 )
 @click.option("-J", "as_json", is_flag=True, help="same as --format json")
 @click.option(
@@ -78,6 +80,9 @@ Letters for templates in -f, with text between them:
     "--key-delimiter",
     metavar="DELIMITER",
     help="split each line into key and value at DELIMITER; lines without it have no key",
+)
+@click.option(
+    "--key-field", metavar="NAME", help="take the key from this CSV column, or field of a JSON line"
 )
 @click.option("-k", "--key", help="key for records without a key")
 @click.option("-H", "--header", multiple=True, metavar="NAME:VALUE", help="add a header; may be repeated")
@@ -107,7 +112,7 @@ Letters for templates in -f, with text between them:
 )
 @click.option(
     "--delivery-timeout",
-    type=real(MAX_SECONDS, above_zero=True),
+    type=timeout(above_zero=True),
     default=_DEFAULT_DELIVERY_TIMEOUT_S,
     metavar="SECONDS",
     help=f"longest time for a record, with all retries (default: {_DEFAULT_DELIVERY_TIMEOUT_S:g})",

@@ -1,13 +1,13 @@
-"""JsonFormat: records as JSON objects, as `quorumlog consume -J` prints them. No I/O."""
+"""Lines of JSON: whole records, as `quorumlog consume -J` prints them, or values with a key field. No I/O."""
 
 from __future__ import annotations
 
 import base64
 import binascii
-import json
 from typing import Any
 
 from quorumlog.client.producer.outgoing import ProducerRecord
+from quorumlog.command.shell.exact_json import Number, dumps, loads
 
 # The old place of a record does not determine the new one; "timestamp" is timestamp_ms for reading.
 _IGNORED = {"topic", "partition", "offset", "append_time_ms", "timestamp"}
@@ -19,16 +19,13 @@ class JsonFormat:
 
     def parse(self, line: bytes) -> ProducerRecord:
         """Parse a line. Raises ValueError, with a message for the user."""
-        try:
-            given = json.loads(line)
-        except (ValueError, RecursionError) as error:
-            raise ValueError(f"not JSON: {error}") from None
+        given = loads(line)
         if not isinstance(given, dict) or not {"value", "value_base64"} & given.keys():
             raise ValueError('expected an object with "value" or "value_base64", as consume -J prints it')
         if unknown := sorted(given.keys() - _IGNORED - _USED):
             raise ValueError(f"there is no field {unknown[0]!r}; valid fields: {', '.join(sorted(_USED))}")
         stamp = given.get("timestamp_ms")
-        if stamp is not None and type(stamp) is not int:
+        if stamp is not None and not (isinstance(stamp, Number) and stamp.text.lstrip("-").isdecimal()):
             raise ValueError(f"timestamp_ms: expected a whole number, got {stamp!r}")
         headers = given.get("headers") or []
         if not isinstance(headers, list):
@@ -37,8 +34,22 @@ class JsonFormat:
             value=_content(given, "value"),
             key=_content(given, "key"),
             headers=tuple(_header(each) for each in headers),
-            timestamp_ms=stamp,
+            timestamp_ms=None if stamp is None else int(stamp.text),
         )
+
+
+class KeyedJson:
+    """Takes each line as the value, byte for byte, and one of its fields as the key."""
+
+    def __init__(self, field: str) -> None:
+        self._field = field
+
+    def parse(self, line: bytes) -> ProducerRecord:
+        """Parse a line. Raises ValueError, with a message for the user."""
+        given = loads(line)
+        if not isinstance(given, dict) or self._field not in given:
+            raise ValueError(f"expected an object with the field {self._field!r}")
+        return ProducerRecord(line, _bytes(given[self._field]))
 
 
 def _header(given: object) -> tuple[str, bytes]:
@@ -55,7 +66,10 @@ def _content(given: dict[str, Any], name: str) -> bytes | None:
             return base64.b64decode(encoded, validate=True)
         except (TypeError, binascii.Error):
             raise ValueError(f"{name}_base64: expected base64, got {encoded!r}") from None
-    content = given.get(name)
+    return _bytes(given.get(name))
+
+
+def _bytes(content: object) -> bytes | None:
     if content is None or isinstance(content, str):
         return None if content is None else content.encode()
-    return json.dumps(content, ensure_ascii=False).encode()
+    return dumps(content).encode()

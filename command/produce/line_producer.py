@@ -12,18 +12,17 @@ from contextlib import AbstractContextManager, nullcontext
 from quorumlog.client.base.errors import QuorumlogError, RecordTooLarge, UnknownOption, UnknownPartition
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.producer.deliveries import BatchDelivery, Delivery
-from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.client.producer.producer import AsyncProducer
+from quorumlog.command.produce.csv_format import BadTable
 from quorumlog.command.produce.input import check_input, read_chunks, size_of
-from quorumlog.command.produce.input_format import InputFormat
-from quorumlog.command.produce.json_format import JsonFormat
+from quorumlog.command.produce.line_parser import LineParser
 from quorumlog.command.produce.lines import LineSplitter, SkippedLine
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.templates import parse_escapes
 from quorumlog.command.terminal.output import complain, counted, note, print_error, print_structured, say
 from quorumlog.command.terminal.progress import Progress
 from quorumlog.proto.protocol import RECORD_BYTES_MAX
+from quorumlog.proto.text import BadText
 
 _VALUES_AT_ONCE = 1_000
 _ACKS_AHEAD = 10_000  # deliveries without a printed acknowledgement yet
@@ -33,26 +32,27 @@ _INTERRUPTED_FLUSH_S = 5.0
 async def send_lines(options: Options) -> int:
     """Send all lines, then print a summary. Return the exit code."""
     _check_acks(options.acks)
-    if (options.as_json or options.format is not None) and options.key_delimiter is not None:
-        raise UnknownOption("--key-delimiter: --format already determines the key")
     _check_source(options)
     lines, client = LineProducer(options), client_of(options)
     try:
         async with client:
-            await client.describe_topic(options.topic)  # report an unknown topic before reading a line
+            topic = await client.describe_topic(options.topic)  # report an unknown one before reading a line
+            record_size_max = max(RECORD_BYTES_MAX, topic.max_record_bytes)
             lines.begin()
             producer = client.producer(
-                delivery_timeout_ms=int(options.delivery_timeout * 1000), compression_type=options.compression
+                delivery_timeout_ms=int(options.delivery_timeout * 1000),
+                compression_type=options.compression,
+                max_record_size=record_size_max,
             )
             async with producer:
                 with lines.progress():
-                    await lines.send_all(producer)
+                    await lines.send_all(producer, record_size_max)
     except QuorumlogError as error:
         print_error(error)
         return 1
     finally:
         lines.summarize()
-    return 1 if lines.failed or lines.skipped else 0
+    return 1 if lines.failed or lines.skipped or lines.is_unreadable else 0
 
 
 class LineProducer:
@@ -62,7 +62,6 @@ class LineProducer:
         """Raises UnknownOption."""
         self._options = options
         self._lines = LineParser(options)
-        self._delimiter = None if options.whole else _delimiter(options.delimiter)
         # Deliveries in flight, with the position in the input after each; None: the end. put() never blocks,
         # since a cancellation would lose the delivery: _send() waits for room before it sends.
         self._deliveries: asyncio.Queue[tuple[Delivery | BatchDelivery, int] | None] = asyncio.Queue()
@@ -76,6 +75,7 @@ class LineProducer:
         self.acknowledged = 0
         self.failed = 0
         self.skipped = 0
+        self.is_unreadable = False  # the rest of the input
 
     def begin(self) -> None:
         """Start the clock."""
@@ -92,9 +92,9 @@ class LineProducer:
         self._progress = Progress(total, time.monotonic())
         return self._progress
 
-    async def send_all(self, producer: AsyncProducer) -> None:
+    async def send_all(self, producer: AsyncProducer, record_size_max: int) -> None:
         """Send every line, while another task counts the acknowledgements."""
-        splitter = LineSplitter(RECORD_BYTES_MAX - self._lines.fixed_size, self._delimiter)
+        splitter = self._lines.splitter(record_size_max)
         acknowledging = asyncio.create_task(self._take_acknowledgements())
         sending = asyncio.create_task(self._send_input(producer, splitter))
         try:
@@ -126,19 +126,31 @@ class LineProducer:
             lines = [os.fsencode(value) for value in values] * min(count - repeated, _VALUES_AT_ONCE)
             await self._send(producer, splitter, splitter.take(lines))
         for path in () if values else self._options.input or (None,):
-            if not await self._send_file(path, producer, splitter):
+            try:
+                if not await self._send_file(path, producer, splitter):
+                    break
+            except (BadText, BadTable) as error:
+                advice = "; --raw sends the bytes as they are" if isinstance(error, BadText) else ""
+                complain(f"error: {path or 'stdin'}: {error}{advice}")
+                self.is_unreadable = True
                 break
         self._deliveries.put_nowait(None)
 
     async def _send_file(self, path: str | None, producer: AsyncProducer, splitter: LineSplitter) -> bool:
-        """Send a file or stdin; False: a delivery failed, and the rest would fail, too."""
+        """Send a file or stdin; False: a delivery failed, and the rest would fail, too.
+
+        Raises BadText, BadTable.
+        """
+        text = self._lines.text_stream()
         async for chunk in read_chunks(path):
             self._position += len(chunk)
-            await self._send(producer, splitter, splitter.feed(chunk))
+            await self._send(producer, splitter, splitter.feed(text.feed(chunk) if text else chunk))
             if self.failed:
                 self._stopped_after = splitter.lines
                 return False
-        await self._send(producer, splitter, splitter.finish())
+        held = splitter.feed(text.feed(b"", final=True)) if text else []
+        await self._send(producer, splitter, held + splitter.finish())
+        self._lines.end_file()
         return True
 
     def summarize(self) -> None:
@@ -152,7 +164,7 @@ class LineProducer:
         parts += [f"{self.skipped} skipped"] if self.skipped else []
         parts += [f"{self.failed} not acknowledged"] if self.failed else []
         parts += [f"stopped after line {self._stopped_after}"] if self._stopped_after else []
-        say = complain if self.failed or self.skipped else note
+        say = complain if self.failed or self.skipped or self.is_unreadable else note
         say("; ".join(parts))
 
     async def _send(self, producer: AsyncProducer, splitter: LineSplitter, lines: Sequence[bytes]) -> None:
@@ -172,7 +184,14 @@ class LineProducer:
         else:
             first = splitter.lines - len(lines) - len(skipped) + 1
             numbers = (n for n in range(first, splitter.lines + 1) if n not in skipped)
-            await self._send_parsed(producer, list(zip(numbers, lines, strict=True)), skipped)
+            try:
+                await self._send_parsed(producer, list(zip(numbers, lines, strict=True)), skipped)
+            except BadTable:
+                self._report(skipped)
+                raise
+        self._report(skipped)
+
+    def _report(self, skipped: dict[int, str]) -> None:
         for number in sorted(skipped):
             complain(f"line {number}: skipped: {skipped[number]}")
         self.skipped += len(skipped)
@@ -181,9 +200,14 @@ class LineProducer:
         self, producer: AsyncProducer, lines: Sequence[tuple[int, bytes]], skipped: dict[int, str]
     ) -> None:
         """Parse and send numbered lines. Add the lines that cannot be sent to `skipped`."""
+        # A CSV row may span lines, so nobody knows where the next one starts after a line that was too long.
+        lost = min(skipped, default=0) if self._lines.is_csv else 0
         for number, line in lines:
+            if 0 < lost < number:
+                break
             try:
-                record = self._lines.parse(line)
+                if (record := self._lines.parse(line)) is None:
+                    continue
                 await self._room()
                 delivery = await producer.submit(self._options.topic, *record)
             except (ValueError, RecordTooLarge, UnknownPartition) as error:
@@ -192,6 +216,8 @@ class LineProducer:
                 skipped[number] = str(error)
                 continue
             self._deliveries.put_nowait((delivery, self._position if number == lines[-1][0] else 0))
+        if lost:
+            raise BadTable(f"line {lost} is too long, so the rows after it cannot be read")
 
     async def _room(self) -> None:
         while self._deliveries.qsize() >= _ACKS_AHEAD:
@@ -219,37 +245,6 @@ class LineProducer:
                 _print_acks(metadata, self._options)
 
 
-class LineParser:
-    """Converts lines to records, as the options say."""
-
-    def __init__(self, options: Options) -> None:
-        """Raises UnknownOption."""
-        self._options = options
-        self._key = None if options.key is None else os.fsencode(options.key)
-        self._headers = tuple(_header(each) for each in options.header)
-        self._delimiter = os.fsencode(options.key_delimiter or "")
-        self._format = _input_format("json" if options.as_json else options.format)
-        names = sum(len(name.encode()) + len(value) for name, value in self._headers)
-        self.fixed_size = len(self._key or b"") + names  # bytes of a record without its line
-        splits = self._headers or self._delimiter or self._format or options.tombstones
-        self.plain = not splits and self._key is None  # each line is just a value
-
-    def parse(self, line: bytes) -> ProducerRecord:
-        """Parse a line. Raises ValueError if it does not match the format."""
-        record = ProducerRecord(line) if self._format is None else self._format.parse(line)
-        if self._delimiter:
-            before, found, after = line.partition(self._delimiter)
-            record = ProducerRecord(after, before) if found else record
-        options = self._options
-        return ProducerRecord(
-            value=None if options.tombstones and not record.value else record.value,
-            key=self._key if record.key is None else record.key,
-            headers=(*self._headers, *(record.headers or ())),
-            partition=options.partition if record.partition is None else record.partition,
-            timestamp_ms=options.timestamp if record.timestamp_ms is None else record.timestamp_ms,
-        )
-
-
 def _too_long(line: SkippedLine, limit: int) -> str:
     return f"{line.size} bytes; a record may have at most {limit}"
 
@@ -263,27 +258,6 @@ def _print_acks(metadata: RecordMetadata | BatchMetadata, options: Options) -> N
             say(f"{record.topic}/{record.partition} offset {record.offset}")
 
 
-def _input_format(template: str | None) -> InputFormat | JsonFormat | None:
-    if template is None:
-        return None
-    if template == "json":
-        return JsonFormat()
-    try:
-        return InputFormat(template)
-    except ValueError as error:
-        raise UnknownOption(f"--format: {error}") from None
-
-
-def _delimiter(text: str) -> bytes:
-    try:
-        found = parse_escapes(text)
-    except ValueError as error:
-        raise UnknownOption(f"--delimiter: {error}") from None
-    if not found:
-        raise UnknownOption("--delimiter: expected at least one byte; to send whole files, use --whole")
-    return found
-
-
 def _check_source(options: Options) -> None:
     """Refuse contradictory options and unreadable files, before the first request."""
     if options.values and options.input:
@@ -292,13 +266,6 @@ def _check_source(options: Options) -> None:
         raise UnknownOption("--count: needs a VALUE: quorumlog produce TOPIC VALUE --count N")
     for path in options.input:
         check_input(path)
-
-
-def _header(text: str) -> tuple[str, bytes]:
-    name, colon, value = text.partition(":")
-    if not colon or not name:
-        raise UnknownOption(f"--header: expected NAME:VALUE, got {text!r}")
-    return name, os.fsencode(value)
 
 
 def _check_acks(acks: str) -> None:

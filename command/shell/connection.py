@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine, Generator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ParamSpec
 
+from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.profile_file import profile_path
 from quorumlog.command.terminal.output import note
@@ -87,7 +88,11 @@ def servers_of(options: Options) -> str:
 def tls_of(options: Options) -> Tls | None:
     """Return the files for TLS; None: connect without it. Raises UnknownOption if one is missing."""
     settings = settings_of(options)
-    if (way := _way_in(settings)) != "cert":
+    way = _way_in(settings)
+    if way != "user":
+        warn_ignored("without --user", "password_file")
+    if way != "cert":
+        warn_ignored("with a password or token", "cert_key")
         if getattr(options, "login", None) is None:  # a terminal or a pipe gives its secret only once
             options.login = _login(way, settings)
         login: Tls = options.login

@@ -12,6 +12,7 @@ digits), milliseconds (13 digits or more), or relative to now: -90s, -1h30m, -2d
 from __future__ import annotations
 
 import datetime as dt
+import re
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -24,6 +25,9 @@ _EARLIEST = ("start", "beginning", "earliest")
 _LATEST = ("end", "latest")
 _SECONDS_DIGITS = 9  # fewer digits are a date without hyphens, or a mistake
 _MILLISECONDS_DIGITS = 13
+_CLOCK_SKEW = dt.timedelta(minutes=1)  # a script may have read the time on another host
+# 2025-01-31-05:00 is five in the morning for Python, and a date with a zone for its author.
+_DATE_WITH_ZONE = re.compile(r"@\d{4}-?\d\d-?\d\d[+-]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,3 +140,31 @@ def parse_offset(text: str, option: str = "--offset") -> OffsetRange:
         return parse_range(text, dt.datetime.now(dt.UTC))
     except ValueError as error:
         raise UnknownOption(f"{option}: {error}", hint="see quorumlog consume --help") from None
+
+
+def parse_place(text: str, option: str) -> Bound:
+    """Parse the one place up to which records are deleted or skipped. Raises UnknownOption.
+
+    A time must be unambiguous and not in the future: @20200101120000, as milliseconds, would match all.
+    """
+    found = parse_offset(text, option)
+    if found.end is not None:
+        raise UnknownOption(f"{option}: expected one place, got {text!r}")
+    place = found.start
+    if isinstance(place, dt.datetime) and (problem := _why_unsafe(text, place)):
+        advice = "write a time as @2025-01-31T12:00+01:00, or `end` for all records"
+        raise UnknownOption(f"{option}: {text} {problem}", hint=advice)
+    return place
+
+
+def _why_unsafe(text: str, time: dt.datetime) -> str | None:
+    if time > dt.datetime.now(dt.UTC) + _CLOCK_SKEW:
+        return f"is {time.isoformat(' ', 'seconds')}, in the future"
+    if _DATE_WITH_ZONE.match(text):
+        return "is ambiguous: a zone needs a time of day"
+    try:
+        typed = dt.datetime.fromisoformat(text[1:].removesuffix(":"))
+        is_ambiguous = typed.timestamp() != typed.replace(fold=1).timestamp()
+    except (ValueError, OverflowError):  # relative, or seconds since 1970
+        return None
+    return "is ambiguous: local clocks changed at that time" if is_ambiguous else None

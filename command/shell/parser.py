@@ -17,6 +17,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from quorumlog.command.shell.help_page import Row, Section, examples, help_page, names_of, usage_of
+from quorumlog.command.shell.ignored_options import warn_not_taken, warn_repeated
 from quorumlog.command.shell.options import Options, options_of
 from quorumlog.command.shell.usage_errors import nearest, no_such_command
 from quorumlog.command.terminal.output import be_quiet, say
@@ -90,15 +91,19 @@ class Command(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments; refuse extra ones."""
+        typed = list(args)
         with _errors_name_command(ctx):
             rest = super().parse_args(ctx, args)
         if rest and not ctx.resilient_parsing:
             ctx.fail(f"unexpected argument {rest[0]!r}")
+        if not ctx.resilient_parsing:
+            warn_repeated(self.make_parser(ctx).parse_args(typed)[2])
         return rest
 
     def invoke(self, ctx: click.Context) -> int:
         """Run the function; return the exit code."""
         assert self.callback is not None
+        warn_not_taken(ctx)
         options = options_of(ctx)
         be_quiet(bool(getattr(options, "quiet", False)))
         if getattr(options, "verbose", False):

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import datetime as dt
+import re
 from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -16,13 +16,16 @@ from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.numbers import MAX_INT32, size, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
-from quorumlog.command.terminal.output import counted, lasting, print_structured, say, sized
+from quorumlog.command.terminal.output import complain, counted, lasting, note, print_structured, say, sized
+from quorumlog.command.terminal.times import local, readable
 
 if TYPE_CHECKING:
+    from quorumlog.client.aio import AsyncClient
     from quorumlog.client.describe import Topic
     from quorumlog.command.shell.offset_range import Bound
 
-_CLOCK_SKEW = dt.timedelta(minutes=1)  # a script may have read the time on another host
+# 20250131, 20250131120000, and seconds or milliseconds since 1970 for the years 2011 to 2033.
+_LIKE_A_TIME = re.compile(r"20\d\d(0[1-9]|1[0-2])[0-3]\d(\d\d){0,3}|1[3-9]\d{8}(\d{3})?")
 
 LIMITS = click.option(
     "-c",
@@ -44,6 +47,8 @@ def config_of(given: Sequence[str]) -> dict[str, Any]:
         key, found, value = each.partition("=")
         if not found or not key:
             raise click.BadParameter(f"expected KEY=VALUE, got {each[:40]!r}", param_hint="--config")
+        if key in config:
+            complain(f"warning: --config {key} is given twice; only the last value is used")
         is_number = value.removeprefix("-").isdecimal() and value.isascii()
         if is_number:
             config[key] = int(value)
@@ -52,6 +57,25 @@ def config_of(given: Sequence[str]) -> dict[str, Any]:
         else:
             config[key] = size(value) if key.replace(".", "_").endswith("bytes") else value
     return config
+
+
+async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> None:
+    """Refuse a limit above that of the nodes, which would stay in force. Raises UnknownOption."""
+    from quorumlog.client.base.errors import PermissionDenied, UnknownOption
+    from quorumlog.client.topic_limits import TopicLimits
+
+    wanted = TopicLimits().with_config(config).to_message().max_record_bytes
+    try:
+        settings = await client.settings() if wanted else ()
+    except PermissionDenied:
+        note("note: max_record_bytes cannot raise the nodes' limits.record_bytes, which you may not read")
+        return
+    for limit in (each.value for each in settings if each.key == "limits.record_bytes"):
+        if wanted > size(limit):
+            raise UnknownOption(
+                f"max_record_bytes: expected at most {limit}, the limit of the nodes, got {sized(wanted)}",
+                hint="first raise limits.record_bytes in the configuration of every node",
+            )
 
 
 def limits_of(topic: Topic) -> str:
@@ -90,8 +114,10 @@ async def alter(options: Options) -> int:
 
     What is beyond a new limit can no longer be read within seconds. With several limits, each one counts.
     """
+    config = config_of(options.config)
     async with client_of(options) as client:
-        topic = await client.alter_topic(options.topic, config=config_of(options.config))
+        await check_record_limit(client, config)
+        topic = await client.alter_topic(options.topic, config=config)
     if not print_structured(topic, options.output):
         say(f"{topic.name}: {limits_of(topic) or 'everything is kept'}")
     return 0
@@ -148,30 +174,42 @@ async def add_partitions(options: Options) -> int:
 @click.option("--partition", type=whole(0, MAX_INT32), metavar="N", help="only this partition (default: all)")
 def trim(options: Options) -> int:
     """Delete the old records of a topic. No one can read them any more, at once."""
-    before = _trim_point(options.before)
-    shown = (
-        before.astimezone().isoformat(" ", "seconds") if isinstance(before, dt.datetime) else options.before
+    from quorumlog.command.shell.offset_range import parse_place
+
+    before = parse_place(options.before, "--before")
+    run(_preview, before, options)
+    code = declined(options, f"trimming {options.topic}", "delete them")
+    return run(_trim, before, options) if code is None else code
+
+
+async def _preview(before: Bound, options: Options) -> int:
+    """Show the resolved place, and how many records are before it. Raises UnknownOption."""
+    from quorumlog.client.base.errors import UnknownOption
+    from quorumlog.client.base.topic_partition import TopicPartition
+
+    async with client_of(options) as client:
+        starts = await client.group_offsets_at("", before, topics=[options.topic])  # needs no group
+        topic = await client.describe_topic(options.topic)
+    chosen = [each for each in topic.partitions if options.partition in (None, each.partition)]
+    if _LIKE_A_TIME.fullmatch(options.before) and all(
+        int(options.before) > each.high_watermark for each in chosen
+    ):
+        raise UnknownOption(
+            f"--before: {options.before} is an offset beyond the end of {topic.name}, and looks like a time",
+            hint="write a time as @2025-01-31T12:00, or `end` for all records",
+        )
+    count = sum(
+        max(
+            0,
+            min(starts.get(TopicPartition(topic.name, each.partition), 0), each.high_watermark)
+            - each.start_offset,
+        )
+        for each in chosen
     )
-    code = declined(options, f"trimming {options.topic}", f"delete the records before {shown}")
-    return run(partial(_trim, before), options) if code is None else code
-
-
-def _trim_point(text: str) -> Bound:
-    """Parse --before. A future time is refused: @20200101120000, read as milliseconds, would delete all."""
-    from quorumlog.command.shell.offset_range import parse_range
-
-    now = dt.datetime.now(dt.UTC)
-    try:
-        before = parse_range(text, now)
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="--before") from None
-    if before.end is not None:
-        raise click.BadParameter(f"expected one place, got {text!r}", param_hint="--before")
-    if isinstance(before.start, dt.datetime) and before.start > now + _CLOCK_SKEW:
-        problem = f"{text} is {before.start.isoformat(' ', 'seconds')}, in the future"
-        advice = "write a time as @2025-01-31T12:00, or `end` to delete all records"
-        raise click.BadParameter(f"{problem}: {advice}", param_hint="--before")
-    return before.start
+    shown = readable(local(before)) if isinstance(before, dt.datetime) else options.before
+    total = counted(sum(each.records for each in chosen), "record")
+    (note if options.yes else complain)(f"{topic.name}: {count:,} of {total} are before {shown}")
+    return 0
 
 
 async def _trim(before: Bound, options: Options) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -11,11 +12,28 @@ from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, CON
 from quorumlog.command.shell.completions import complete_topics
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
+from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import MAX_INT32, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.output import counted, note, print_structured, print_table, say, sized
-from quorumlog.command.topic.changes import LIMITS, add_partitions, alter, config_of, limits_of, trim
+from quorumlog.command.terminal.output import (
+    complain,
+    counted,
+    note,
+    print_structured,
+    print_table,
+    say,
+    sized,
+)
+from quorumlog.command.topic.changes import (
+    LIMITS,
+    add_partitions,
+    alter,
+    check_record_limit,
+    config_of,
+    limits_of,
+    trim,
+)
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
@@ -54,9 +72,11 @@ async def create(options: Options) -> int:
     config = config_of(options.config)
     try:
         async with client_of(options) as client:
+            await check_record_limit(client, config)
             for name in options.topics:
                 if options.if_not_exists:
                     created.append(await client.ensure_topic(name, options.partitions, config=config))
+                    _warn_if_different(created[-1], options.partitions, config)
                 else:
                     created.append(await client.create_topic(name, options.partitions, config=config))
     finally:  # if one fails, the topics before it exist
@@ -65,6 +85,22 @@ async def create(options: Options) -> int:
                 said = counted(len(topic.partitions), "partition"), limits_of(topic)
                 say(f"{topic.name}: {', '.join(filter(None, said))}")
     return 0
+
+
+def _warn_if_different(topic: Topic, partitions: int, config: dict[str, Any]) -> None:
+    from quorumlog.client.topic_limits import TopicLimits
+    from quorumlog.proto.entry_pb2 import CLEANUP_COMPACT, CLEANUP_DELETE
+
+    reason = f"on {topic.name}: it exists with other settings"
+    if len(topic.partitions) != partitions:
+        warn_ignored(reason, "partitions")
+    cleanup = CLEANUP_COMPACT if topic.cleanup == "compact" else CLEANUP_DELETE
+    wanted = TopicLimits().with_config(config).to_message().ListFields()
+    if any(
+        value != (cleanup if field.name == "cleanup" else getattr(topic, field.name))
+        for field, value in wanted
+    ):
+        warn_ignored(reason, "config")
 
 
 @command(
@@ -192,8 +228,17 @@ async def describe(options: Options) -> int:
 def delete(options: Options) -> int:
     """Delete topics and their records."""
     names = ", ".join(options.topics)
+    if not options.yes and sys.stdin.isatty():
+        run(_preview, options)
     code = declined(options, f"deleting {names}", f"delete {names} with all records")
     return run(_delete, options) if code is None else code
+
+
+async def _preview(options: Options) -> int:
+    async with client_of(options) as client:
+        for name in options.topics:
+            complain(f"{name}: {counted((await client.describe_topic(name)).records, 'record')}")
+    return 0
 
 
 async def _delete(options: Options) -> int:

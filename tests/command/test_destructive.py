@@ -3,7 +3,7 @@
 import pytest
 
 from quorumlog.client import AsyncClient
-from tests.command.test_main import run
+from tests.command.test_main import run, start
 from tests.node.conftest import node, start_node
 
 __all__ = ["node", "start_node"]
@@ -34,3 +34,28 @@ async def test_seek_from_a_file_moves_only_the_named_topic(node, client, tmp_pat
     assert "no offset of c" in (await run(None, "-s", node.address, *seek, "c")).err
     assert (await run(None, "-s", node.address, *seek, "a")).code == 0
     assert (await client.describe_group("g")).offsets == {("a", 0): 3, ("b", 0): 1}
+
+
+async def test_trim_counts_first_and_refuses_a_date_without_its_at_sign(node, client):
+    trim = "-s", node.address, "topic", "trim", "a", "--before"
+    assert "a: 2 of 3 records are before 2\n" in (await run(None, *trim, "2")).err
+    assert "looks like a time" in (await run(None, *trim, "20200101", "--yes")).err
+    assert (await client.describe_topic("a")).records == 3
+
+
+@pytest.mark.parametrize(
+    "time", ["@2020-10-25T02:30", "@2020-03-29T02:30", "@2020-01-31-05:00", "@2999-01-01"]
+)
+async def test_seek_refuses_an_ambiguous_or_future_time(node, client, time):
+    await client.commit_offsets("g", {("a", 0): 1})
+    seek = "-s", node.address, "group", "seek", "g", "--execute", "--to", time
+    process = await start(None, *seek, more={"TZ": "CET-1CEST,M3.5.0,M10.5.0/3"})
+    await process.communicate()
+    assert process.returncode == 2
+
+
+@pytest.mark.parametrize("line", [b"a,0,4", b"a,1,0", b"c,0,0"])
+async def test_a_dry_run_refuses_what_execute_refuses(node, client, line):
+    await client.commit_offsets("g", {("a", 0): 1})
+    seek = "-s", node.address, "group", "seek", "g", "--from-file", "-"
+    assert [(await run(None, *seek, *more, stdin=line)).code for more in ((), ("--execute",))] == [1, 1]

@@ -51,7 +51,7 @@ def test_an_example_is_valid(call: str, monkeypatch: pytest.MonkeyPatch) -> None
     if isinstance(getattr(options, "offset", None), str):
         parse_offset(options.offset)
     form = getattr(options, "format", None)
-    if form not in (None, "text", "json"):
+    if form not in (None, "text", "json", "csv"):
         (InputFormat if hasattr(options, "acks") else RecordFormat)(form)
 
 

@@ -123,7 +123,7 @@ async def test_keys_headers_and_acknowledgements(cluster: FakeCluster) -> None:
 
 @pytest.mark.integration
 async def test_bytes_that_are_not_text_are_base64_in_json(cluster: FakeCluster) -> None:
-    await run(cluster, "produce", "one", "-k", "k", stdin=b"\xff\xfe\n")
+    await run(cluster, "produce", "one", "-k", "k", "--raw", stdin=b"\xff\xfe\n")
     (record,) = (await run(cluster, "consume", "one", "-e", "-J")).json
     assert record["value_base64"] == "//4="
     assert "value" not in record

@@ -1,0 +1,131 @@
+"""CsvFormat: the rows of a CSV file as JSON objects, named by its header row. No I/O."""
+
+from __future__ import annotations
+
+import csv
+import json
+from collections import Counter
+from typing import Final
+
+from quorumlog.client.producer.outgoing import ProducerRecord
+
+_DELIMITERS: Final = ",;\t|"
+
+
+class BadTable(Exception):
+    """The rest of the file cannot be read. A single bad row is a ValueError instead."""
+
+
+class CsvFormat:
+    """Takes the lines of a file one by one, and holds at most one row."""
+
+    def __init__(self, delimiter: str | None, key_field: str | None, row_size_max: int) -> None:
+        """`delimiter`: None: detect it in each file."""
+        self._given, self._key_field, self._row_size_max = delimiter, key_field, row_size_max
+        self._delimiter = delimiter
+        self._names: list[str] = []
+        self._open: list[str] = []  # the lines of a row that ends within quotes so far
+        self._open_size = 0
+        csv.field_size_limit(2 * row_size_max + 1)  # the open lines, and one more
+
+    def parse(self, line: bytes) -> ProducerRecord | None:
+        """Add a line; return the record of the row that it ends, if any. Raises ValueError, BadTable."""
+        text = line.decode(errors="surrogateescape")
+        is_open = self._ends_in_quotes(text)
+        self._open.append(text)
+        self._open_size += len(line) + 1
+        if is_open:
+            if self._open_size > self._row_size_max:
+                raise self._unclosed()
+            return None
+        row, self._open, self._open_size = "\n".join(self._open), [], 0
+        if not row.strip():
+            return None
+        if self._names:
+            return self._record(row)
+        try:
+            self._read_header(row)
+        except ValueError as error:
+            raise BadTable(f"header row: {error}") from None
+        return None
+
+    def end_file(self) -> None:
+        """Prepare for the next file, which has its own header. Raises BadTable."""
+        if self._open:
+            raise self._unclosed()
+        self._delimiter, self._names = self._given, []
+
+    def _unclosed(self) -> BadTable:
+        return BadTable(f"a quote is not closed in the row that starts with {self._open[0][:40]!r}")
+
+    def _ends_in_quotes(self, line: str) -> bool:
+        if '"' not in line:
+            return bool(self._open)
+        line = ('"' if self._open else "") + line.replace("\r", " ")
+        if not self._names and self._delimiter is None:
+            return line.count('"') % 2 == 1
+        return next(csv.reader([f"{line}\n"], delimiter=self._delimiter or ","))[-1].endswith("\n")
+
+    def _read_header(self, row: str) -> None:
+        if "\0" in row:
+            raise ValueError("it has null bytes, as workbooks and UTF-16 without a BOM do: save it as CSV")
+        if row.startswith("sep=") and len(row) == len("sep=;"):  # for Excel
+            self._delimiter = self._given or row[-1]
+            return
+        if not row.strip(f'{_DELIMITERS}" '):
+            return
+        self._delimiter = self._delimiter or _delimiter_of(row)
+        names = [name.strip() for name in _fields(row, self._delimiter or ",")]
+        while names and not names[-1]:
+            names.pop()
+        if twice := [name for name, count in Counter(names).items() if count > 1]:
+            raise ValueError(f"several columns have the name {twice[0][:40]!r}")
+        if self._key_field not in (None, *names):
+            raise ValueError(
+                f"there is no column {self._key_field!r} for --key-field, only {str(names)[:200]}"
+            )
+        self._names = names
+        if len(names) == 1:  # spreadsheets pad a title with delimiters
+            self._delimiter = self._given
+
+    def _record(self, row: str) -> ProducerRecord | None:
+        if self._delimiter is None:  # the header has one column, or it is a title
+            if any(_width(row, each) > 1 for each in _DELIMITERS):
+                advice = "delete the lines above the header, or set the delimiter with -D"
+                raise BadTable(f"the first row, {self._names[0][:40]!r}, has only one column: {advice}")
+            self._delimiter = ","
+        fields, count = _fields(row, self._delimiter), len(self._names)
+        if not any(fields):
+            return None
+        if len(fields) < count or any(fields[count:]):
+            raise ValueError(f"expected {count} fields, as in the header row, got {len(fields)}")
+        value = dict(zip(self._names, fields, strict=False))
+        key = None if self._key_field is None else value[self._key_field].encode()
+        return ProducerRecord(json.dumps(value, ensure_ascii=False).encode(), key)
+
+
+def _delimiter_of(header: str) -> str | None:
+    """Return the delimiter that yields the most columns; None if there is only one. Raises ValueError."""
+    widths = Counter({each: _width(header, each) for each in _DELIMITERS})
+    (best, most), (second, fewer) = widths.most_common(2)
+    if most == fewer > 1:
+        raise ValueError(f"the delimiter may be {best!r} or {second!r}: choose it with -D")
+    return best if most > 1 else None
+
+
+def _width(row: str, delimiter: str) -> int:
+    """Count the columns, without the delimiters within quotes."""
+    return 1 + "".join(row.split('"')[::2]).count(delimiter)
+
+
+def _fields(row: str, delimiter: str) -> list[str]:
+    try:
+        row.encode()
+        return next(csv.reader([row], delimiter=delimiter, strict=True))
+    except UnicodeEncodeError:
+        raise ValueError("not UTF-8: save the file as CSV UTF-8") from None
+    except csv.Error as error:
+        is_cr = "new-line" in str(error)
+        raise ValueError(
+            "a line ends with CR: save the file with LF or CRLF" if is_cr else f"not CSV: {error}"
+        ) from None

@@ -1,0 +1,143 @@
+"""LineParser: what the options of `quorumlog produce` say about its input. No I/O."""
+
+from __future__ import annotations
+
+import os
+
+from quorumlog.client.base.errors import UnknownOption
+from quorumlog.client.producer.outgoing import ProducerRecord
+from quorumlog.command.produce.csv_format import CsvFormat
+from quorumlog.command.produce.input_format import InputFormat
+from quorumlog.command.produce.json_format import JsonFormat, KeyedJson
+from quorumlog.command.produce.lines import LineSplitter
+from quorumlog.command.shell.ignored_options import warn_ignored
+from quorumlog.command.shell.options import Options
+from quorumlog.command.shell.templates import parse_escapes
+from quorumlog.command.terminal.output import complain
+from quorumlog.proto.protocol import BATCH_BYTES_MAX
+from quorumlog.proto.text import TextStream
+
+# A byte of a value takes up to 6 bytes in JSON, and a header of one byte takes 33.
+_JSON_GROWTH = 34
+
+
+class LineParser:
+    """Converts lines to records, as the options say."""
+
+    def __init__(self, options: Options) -> None:
+        """Raises UnknownOption."""
+        _check_combination(options)
+        self._options = options
+        self._key = None if options.key is None else os.fsencode(options.key)
+        self._headers = tuple(_header(each) for each in options.header)
+        names = sum(len(name.encode()) + len(value) for name, value in self._headers)
+        self._fixed_size = len(self._key or b"") + names  # bytes of a record without its line
+        self._key_delimiter = os.fsencode(options.key_delimiter or "")
+        self._format = _input_format(options)
+        self.is_csv = isinstance(self._format, CsvFormat)
+        self._delimiter = None if self.is_csv else _delimiter(options.delimiter)  # of records
+        splits = self._headers or self._key_delimiter or self._format or options.tombstones
+        self.plain = not splits and self._key is None  # each line is just a value
+
+    def splitter(self, record_size_max: int) -> LineSplitter:
+        """Return a splitter that keeps the lines that may fit into a record."""
+        if isinstance(self._format, JsonFormat | CsvFormat):  # the producer checks the size of the record
+            most = BATCH_BYTES_MAX if self.is_csv else record_size_max * _JSON_GROWTH
+        else:
+            most = record_size_max - self._fixed_size
+        return LineSplitter(most, None if self._options.whole else self._delimiter or b"\n")
+
+    def text_stream(self) -> TextStream | None:
+        """Return the decoder for the next file; None: its bytes stay as they are."""
+        is_exact = self._options.raw or self._options.whole
+        return None if is_exact else TextStream(crlf=self._delimiter is None)
+
+    def parse(self, line: bytes) -> ProducerRecord | None:
+        """Parse a line; None: it is not a record. Raises ValueError for a bad line, BadTable."""
+        if isinstance(self._format, JsonFormat | KeyedJson) and not line.strip():
+            return None
+        record = ProducerRecord(line) if self._format is None else self._format.parse(line)
+        if record is None:
+            return None
+        if self._key_delimiter:
+            before, found, after = line.partition(self._key_delimiter)
+            record = ProducerRecord(after, before) if found else record
+        options = self._options
+        return ProducerRecord(
+            value=None if options.tombstones and not record.value else record.value,
+            key=self._key if record.key is None else record.key,
+            headers=(*self._headers, *(record.headers or ())),
+            partition=options.partition if record.partition is None else record.partition,
+            timestamp_ms=options.timestamp if record.timestamp_ms is None else record.timestamp_ms,
+        )
+
+    def end_file(self) -> None:
+        """Check that the file is complete. Raises BadTable."""
+        if isinstance(self._format, CsvFormat):
+            self._format.end_file()
+
+
+def _check_combination(options: Options) -> None:
+    """Refuse options that contradict each other, and warn about those without an effect."""
+    is_csv, has_format = options.format == "csv", options.as_json or options.format is not None
+    has_delimiter, splits_key = options.delimiter is not None, options.key_delimiter is not None
+    for is_wrong, problem in (
+        (has_format and splits_key, "--key-delimiter: --format already determines the key"),
+        (options.as_json and options.format not in (None, "json"), "-J: cannot be combined with --format"),
+        (has_delimiter and options.whole, "--delimiter: cannot be combined with --whole"),
+        (has_delimiter and options.values, "--delimiter: does not split a VALUE; use stdin or --input"),
+        (
+            is_csv and (options.values or options.whole),
+            "--format csv: cannot be combined with VALUE or --whole",
+        ),
+        (is_csv and options.raw, "--raw: cannot be combined with --format csv"),
+        (
+            options.key_field is not None and (splits_key or (has_format and not is_csv)),
+            "--key-field: needs --format csv, or plain JSON lines without --format, -J and -K",
+        ),
+    ):
+        if is_wrong:
+            raise UnknownOption(problem)
+    if options.values:
+        warn_ignored("with VALUE", "whole")
+    if is_csv or options.key_field is not None:
+        warn_ignored("here: these values are never empty", "tombstones")
+    if options.key_field is not None and is_csv:
+        warn_ignored("with --key-field: every row has a key", "key")
+    if options.key_delimiter == "":
+        warn_ignored("if it is empty", "key_delimiter")
+    if options.key_delimiter == r"\t":
+        complain(r"warning: --key-delimiter has no escapes; for a tab, use --format '%k\t%v'")
+
+
+def _input_format(options: Options) -> InputFormat | JsonFormat | KeyedJson | CsvFormat | None:
+    if options.as_json or options.format == "json":
+        return JsonFormat()
+    if options.format == "csv":
+        column = _delimiter(options.delimiter)
+        if column is not None and (len(column) > 1 or not column.isascii() or column in b'"\r\n\0'):
+            raise UnknownOption(r"--delimiter: expected one character between columns, such as ';' or '\t'")
+        return CsvFormat(column.decode() if column else None, options.key_field, BATCH_BYTES_MAX)
+    if options.format is None:
+        return None if options.key_field is None else KeyedJson(options.key_field)
+    try:
+        return InputFormat(options.format)
+    except ValueError as error:
+        raise UnknownOption(f"--format: {error}") from None
+
+
+def _delimiter(text: str | None) -> bytes | None:
+    try:
+        found = None if text is None else parse_escapes(text)
+    except ValueError as error:
+        raise UnknownOption(f"--delimiter: {error}") from None
+    if found == b"":
+        raise UnknownOption("--delimiter: expected at least one byte; to send whole files, use --whole")
+    return found
+
+
+def _header(text: str) -> tuple[str, bytes]:
+    name, colon, value = text.partition(":")
+    if not colon or not name:
+        raise UnknownOption(f"--header: expected NAME:VALUE, got {text!r}")
+    return name, os.fsencode(value)

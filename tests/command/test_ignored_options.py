@@ -1,0 +1,36 @@
+"""An option takes effect, is refused, or gets a warning."""
+
+import pytest
+
+from tests.command.test_destructive import client, node, start_node
+from tests.command.test_main import run
+
+__all__ = ["client", "node", "start_node"]
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.mark.parametrize(
+    ("words", "warning"),
+    [
+        ("version", "--servers has no effect on quorumlog version"),
+        ("consume a -e -n 1 -n 2", "--num is given 2 times"),
+        ("consume a -e -o 1 --from-beginning", "--offset has no effect"),
+        ("topic create a --if-not-exists -c retention=1d", "--config has no effect on a"),
+        ("topic create a --if-not-exists -p 1 -c cleanup=delete", ""),
+        ("group set g --max-attempts 3", "--max-attempts has no effect on g"),
+    ],
+)
+async def test_an_option_without_effect_gets_a_warning(node, client, words, warning):
+    await client.commit_offsets("g", {("a", 0): 1})
+    done = await run(None, "-q", "-s", node.address, *words.split())
+    assert done.code == 0
+    assert done.err.startswith(f"warning: {warning}") if warning else not done.err
+
+
+async def test_a_record_limit_is_refused_or_holds(node, start_node):
+    create = "topic", "create", "t", "-c", "max_record_bytes=2MB"
+    assert "at most 1MiB" in (await run(None, "-s", node.address, *create)).err
+    large = await start_node("large", limits__record_bytes="2MB")
+    assert (await run(None, "-s", large.address, *create)).code == 0
+    assert (await run(None, "-s", large.address, "produce", "t", stdin=b"x" * 2_000_000)).code == 0
