@@ -87,11 +87,12 @@ async def _measure(run: Run, ours: Ours) -> dict[str, Series]:
                 ["restore", place, "--to", directory / "data"],
             ]
             for case, words in zip(_CASES, commands, strict=True):
-                series[case].add(await asyncio.to_thread(_timed, words))
+                series[case].add(await asyncio.to_thread(timed_command, words))
     return series
 
 
-def _timed(words: Sequence[str | Path]) -> Sample:
+def timed_command(words: Sequence[str | Path]) -> Sample:
+    """Run the CLI; return its seconds, with its peak memory as a figure."""
     began_s = time.monotonic()
     command = [sys.executable, "-m", "quorumlog.command.main", "--quiet", *words]
     memory_kib = int(subprocess.check_output([sys.executable, "-c", _LAUNCHER, *command]))
