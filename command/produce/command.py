@@ -62,6 +62,7 @@ Letters for templates in -f, with text between them:
 @click.option(
     "-D",
     "--delimiter",
+    default=r"\n",
     metavar="TEXT",
     help=r"separator between records, such as '\0' (default: LF or CRLF); for CSV, between columns",
 )

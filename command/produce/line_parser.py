@@ -10,7 +10,7 @@ from quorumlog.command.produce.csv_format import CsvFormat
 from quorumlog.command.produce.input_format import InputFormat
 from quorumlog.command.produce.json_format import JsonFormat, KeyedJson
 from quorumlog.command.produce.lines import LineSplitter
-from quorumlog.command.shell.ignored_options import warn_ignored
+from quorumlog.command.shell.ignored_options import given, warn_ignored
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.templates import parse_escapes
 from quorumlog.command.terminal.output import complain
@@ -35,7 +35,7 @@ class LineParser:
         self._key_delimiter = os.fsencode(options.key_delimiter or "")
         self._format = _input_format(options)
         self.is_csv = isinstance(self._format, CsvFormat)
-        self._delimiter = None if self.is_csv else _delimiter(options.delimiter)  # of records
+        self._delimiter = None if self.is_csv else _delimiter(options)  # of records
         splits = self._headers or self._key_delimiter or self._format or options.tombstones
         self.plain = not splits and self._key is None  # each line is just a value
 
@@ -80,7 +80,7 @@ class LineParser:
 def _check_combination(options: Options) -> None:
     """Refuse options that contradict each other, and warn about those without an effect."""
     is_csv, has_format = options.format == "csv", options.as_json or options.format is not None
-    has_delimiter, splits_key = options.delimiter is not None, options.key_delimiter is not None
+    has_delimiter, splits_key = given("delimiter") is not None, options.key_delimiter is not None
     for is_wrong, problem in (
         (has_format and splits_key, "--key-delimiter: --format already determines the key"),
         (options.as_json and options.format not in (None, "json"), "-J: cannot be combined with --format"),
@@ -114,7 +114,7 @@ def _input_format(options: Options) -> InputFormat | JsonFormat | KeyedJson | Cs
     if options.as_json or options.format == "json":
         return JsonFormat()
     if options.format == "csv":
-        column = _delimiter(options.delimiter)
+        column = _delimiter(options)
         if column is not None and (len(column) > 1 or not column.isascii() or column in b'"\r\n\0'):
             raise UnknownOption(r"--delimiter: expected one character between columns, such as ';' or '\t'")
         return CsvFormat(column.decode() if column else None, options.key_field, BATCH_BYTES_MAX)
@@ -126,9 +126,10 @@ def _input_format(options: Options) -> InputFormat | JsonFormat | KeyedJson | Cs
         raise UnknownOption(f"--format: {error}") from None
 
 
-def _delimiter(text: str | None) -> bytes | None:
+def _delimiter(options: Options) -> bytes | None:
+    """Return the delimiter if the user typed one: unlike the default, `-D '\\n'` keeps a CR."""
     try:
-        found = None if text is None else parse_escapes(text)
+        found = parse_escapes(options.delimiter) if given("delimiter") else None
     except ValueError as error:
         raise UnknownOption(f"--delimiter: {error}") from None
     if found == b"":
