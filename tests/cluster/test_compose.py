@@ -152,7 +152,7 @@ def test_commands_reach_every_node_through_a_follower(nodes: ComposeCluster, tmp
     address = next(nodes.addresses[name] for name in NODES if name != leader)
 
     def run(*words: str) -> str:
-        command = [sys.executable, "-m", "quorumlog", *words, "-s", address]
+        command = [str(Path(sys.executable).with_name("quorumlog")), *words, "-s", address]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stderr
         return done.stdout
