@@ -12,6 +12,7 @@ import pytest
 from quorumlog.client import DeletesMissed
 from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.raft.upkeep import retention
 from quorumlog.raft.upkeep.copying import archive_keeper
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.storage.log import LogOptions
@@ -82,7 +83,7 @@ class Compacted:
 
     def settle(self) -> None:
         """Wait until each running node has exactly the files that the log names, all of them intact."""
-        self.cluster.run(2 * cleaner.PAUSE_S)
+        self.cluster.run(retention.CHECK_S + 3 * cleaner.PAUSE_S)  # the cleaner's clock ticks once a second
         self.cluster.run_until(lambda: all(_is_tidy(node) for node in self.cluster.members() if node.running))
 
     def end(self) -> None:
