@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -296,9 +297,11 @@ async def test_a_client_goes_over_it_with_tls(guarded: LocalNode, authority: Tes
 async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded, authority, monkeypatch):
     """uvloop answers a cancelled dial with a TLS shutdown, which outlasts the loop of a short command."""
     greeted, greet = [], ClientConnection.greet
+    node_loop, may_answer = asyncio.get_running_loop(), threading.Event()
 
     async def program():
         def cancel_the_dial(connection, hello):
+            node_loop.call_soon_threadsafe(may_answer.wait, 20)  # a TLS shutdown gets no answer meanwhile
             greet(connection, hello)
             greeted.append(connection)
             client._connection._link._dialling[connection.address].cancel()
@@ -308,9 +311,8 @@ async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded
         await client.connect()
         listing = asyncio.create_task(client.list_topics())
         await until(lambda: bool(greeted))
-        for _ in range(5):  # too few turns for a round trip
-            await asyncio.sleep(0)
-        ended = greeted[0].ended.done()
+        ended, _ = await asyncio.wait([greeted[0].ended], timeout=10)
+        may_answer.set()
         await asyncio.wait([listing])
         await client.close()
         return ended
