@@ -80,7 +80,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="bench", description=__doc__)
     parser.add_argument("--only", type=names, default=[], help="names of cases, or the first part of names")
     parser.add_argument(
-        "--peers", type=names, default=list(PEERS), help=f"some of {', '.join(PEERS)}, or none"
+        "--peers", type=names, default=list(PEERS), help=f"some of {', '.join(PEERS)}; empty: none"
     )
     parser.add_argument("--repeats", type=int, default=REPEATS, help="repeats after the warm-up")
     parser.add_argument("--gib", type=float, default=0.5, help="size of the log in the case `join`")

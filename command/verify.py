@@ -10,6 +10,7 @@ import click
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.connection import client_of, run
+from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import real
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, command
@@ -65,6 +66,7 @@ def _check_directory(options: Options) -> int:
     import json
     import subprocess
 
+    warn_ignored("on a directory", "rate", "servers")
     if not os.path.isdir(options.directory):
         raise NotADirectoryError(errno.ENOTDIR, "no such directory", options.directory)
     is_text = options.output in ("text", "wide")

@@ -13,6 +13,7 @@ import click
 from quorumlog.command.backup.process import BackupFailed, run_job
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import servers_of, tls_of
+from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import MAX_INT32, real, seconds, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
@@ -25,6 +26,7 @@ from quorumlog.command.terminal.output import (
     say,
     sized,
 )
+from quorumlog.proto.text import BadText, text_of
 
 _TARGET = click.argument("target", metavar="TARGET")
 _ID = click.option("--id", "backup_id", default="", metavar="ID", help="which backup (default: the newest)")
@@ -75,6 +77,8 @@ def create(options: Options) -> int:
     If a majority of the nodes is lost for good, --data makes a backup from one that is left: all that it has,
     but perhaps not the last records that were acknowledged. A new cluster can begin with it.
     """
+    if options.data:
+        warn_ignored("with --data", "servers")
     job = {"bytes_per_s": options.rate * 10**6, "directory": options.data, **_cluster_of(options)}
     made = _done(options, do="make", full=options.full, keys=keys_of(options), **job)
     if made is None:
@@ -205,6 +209,7 @@ def restore(options: Options) -> int:
 
 
 def _restore_directory(options: Options) -> int:
+    warn_ignored("with --to", "name", "resume", "key_file", "servers")
     job = {
         "directory": options.directory,
         "node_id": options.node_id,
@@ -221,6 +226,9 @@ def _restore_directory(options: Options) -> int:
 
 
 def _restore_topic(options: Options) -> int:
+    if options.keep_all:
+        raise click.UsageError("--keep-all needs --to; after --topic, lift the limits with `topic alter`")
+    warn_ignored("with --topic", "node_id", "cluster")
     job = {"topic": options.topic, "name": options.name, "resume": options.resume, **_cluster_of(options)}
     found = _done(options, do="restore_topic", keys=keys_of(options), id=options.backup_id, **job)
     if found is None:
@@ -239,7 +247,10 @@ def _cluster_of(options: Options) -> dict[str, Any]:
 
 def keys_of(options: Options) -> str:
     """Read the keys here: the file may be a pipe that only this process has."""
-    return Path(options.key_file).read_text("utf-8-sig", "replace") if options.key_file else ""
+    try:
+        return text_of(Path(options.key_file).read_bytes()) if options.key_file else ""
+    except BadText as error:
+        raise click.UsageError(f"--key-file {options.key_file}: {error}") from None
 
 
 def _summary(found: Mapping[str, Any]) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.command.produce.lines import LineSplitter, SkippedLine
 from quorumlog.proto.protocol import RECORD_BYTES_MAX
+from quorumlog.proto.text import BadText, TextStream
 
 _LOGS = Path("/var/log")
 _FIRST_CHOICE = _LOGS / "dpkg.log"
@@ -29,17 +30,23 @@ class Input:
 
     def chunks(self) -> Iterator[tuple[list[bytes], float]]:
         """Yield lines, and the fraction of the file read so far."""
-        splitter = LineSplitter(self._max_line_size)
+        splitter, text = LineSplitter(self._max_line_size), TextStream()
         read = 0
         chunk_size = max(1, min(_CHUNK_BYTES_MAX, self.size // _CHUNKS_MIN))
         with self.path.open("rb") as file:
             while chunk := file.read(min(chunk_size, self.size - read)):
                 read += len(chunk)
-                if lines := splitter.feed(chunk):
+                if lines := splitter.feed(self._decoded(text, chunk, final=read == self.size)):
                     yield lines, read / self.size
         if lines := splitter.finish():
             yield lines, 1.0
         self.skipped = splitter.skipped
+
+    def _decoded(self, text: TextStream, chunk: bytes, *, final: bool) -> bytes:
+        try:
+            return text.feed(chunk, final=final)
+        except BadText as error:
+            raise UnknownOption(f"--input: {self.path}: {error}") from None
 
     def lines(self) -> Iterator[bytes]:
         """Yield each line."""

@@ -23,6 +23,7 @@ from quorumlog.proto import service_pb2
 
 PULSE_S = 0.05  # between two requests to a node; a failover is measured to twice this time
 _ANSWER_S = 0.5  # a node answers from memory
+_FIRST_ANSWER_S = 2.0  # with the handshakes, on a distant link
 _PEERS_MS = 250  # for the requests of that node to the others
 _SILENT_S = 2.5  # how long the answers of other nodes count
 _FIRST_S = 1.5
@@ -116,8 +117,9 @@ class Watcher:
         request = service_pb2.StatusRequest(local=True)
         while True:
             asked_s = time.monotonic()
+            timeout_s = _ANSWER_S if address in self._answers else _FIRST_ANSWER_S
             try:
-                answer = (await self._link.call(Target(address), request, _ANSWER_S)).message
+                answer = (await self._link.call(Target(address), request, timeout_s)).message
             except QuorumlogError as error:
                 self._answers[address] = error.message
             else:

@@ -34,3 +34,19 @@ async def test_a_record_limit_is_refused_or_holds(node, start_node):
     large = await start_node("large", limits__record_bytes="2MB")
     assert (await run(None, "-s", large.address, *create)).code == 0
     assert (await run(None, "-s", large.address, "produce", "t", stdin=b"x" * 2_000_000)).code == 0
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("restore {0} --to {0}/data --as other", "warning: --as has no effect with --to"),
+        ("restore {0} --topic a --node-id n2", "warning: --node-id has no effect with --topic"),
+        ("restore {0} --topic a --keep-all", "--keep-all needs --to"),
+        ("restore {0} --topic a --key-file {0}/keys", "it has null bytes"),
+        ("verify {0} --rate 5", "warning: --rate has no effect on a directory"),
+    ],
+)
+async def test_options_of_restore_and_verify(node, tmp_path_factory, words, said):
+    place = tmp_path_factory.mktemp("place")
+    (place / "keys").write_bytes("no mark".encode("utf-16-le"))
+    assert said in (await run(None, "-s", node.address, *words.format(place).split())).err
