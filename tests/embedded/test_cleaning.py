@@ -8,6 +8,7 @@ import pytest
 
 import quorumlog
 from quorumlog.client import DeletesMissed, InvalidRequest, ProducerRecord
+from quorumlog.machine import feature_level
 from quorumlog.machine.archive import redactions
 from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.node.raft_group.proposals import proposal_of
@@ -277,3 +278,21 @@ async def test_many_topics_share_a_child_process(log, monkeypatch):
     await passes(log)
     assert rounds == [51]
     assert cleaner_of(log).stats.failures == 0
+
+
+async def test_an_upgrade_frees_a_redaction_that_an_undo_holds(tmp_path, monkeypatch):
+    monkeypatch.setattr(cleaner, "BLOCKED_S", 0.0)
+    with pytest.MonkeyPatch.context() as older:
+        older.setattr(feature_level, "NEWEST_LEVEL", 2)
+        async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
+            sent = await compact_by_mistake(log)
+            await log.create_topic("other")
+            async with log.producer() as producer:
+                await producer.send("other", b"OTHER-SECRET")
+            await log.redact("other", 0, 0)
+            await until(lambda: "cluster upgrade" in alarms(log))
+    async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
+        assert await log.upgrade() == 3
+        await until(lambda: not is_on_disk(tmp_path, b"OTHER-SECRET"))
+        await log.undo_compaction("orders")
+        assert await values(log) == sent

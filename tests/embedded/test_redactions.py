@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import quorumlog
+from quorumlog.machine import feature_level
 from quorumlog.node.cleaner import cleaner
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.proto import entry_pb2
@@ -13,8 +14,9 @@ from tests.node.test_compaction import until
 pytestmark = pytest.mark.integration
 
 
-@pytest.fixture
-async def log(tmp_path, monkeypatch):
+@pytest.fixture(params=[2, 3], ids=["level 2", "level 3"])
+async def log(request, tmp_path, monkeypatch):
+    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", request.param)
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
     async with quorumlog.open_async(tmp_path / "log", settings={"log.segment_entries": 20}) as log:
         yield log
