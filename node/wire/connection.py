@@ -6,7 +6,7 @@ import asyncio
 import socket
 import ssl
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping
 from typing import Final, Protocol
 
 from google.protobuf.message import DecodeError
@@ -15,7 +15,7 @@ from quorumlog.node.logs.request import begin_request, note_message
 from quorumlog.node.observe.call_stats import Calls
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Certified
-from quorumlog.node.service.call import Caller
+from quorumlog.node.service.call import Caller, UnaryMethod
 from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
@@ -53,6 +53,7 @@ class Office(Protocol):
 
     node_id: str
     services: Services
+    unary: Mapping[str, UnaryMethod]  # those of the services, built once
     budget: ResponseBudget
     calls: Calls
 
@@ -241,7 +242,7 @@ class NodeConnection(WireConnection):
         note_message(request)
         try:
             self._admit()
-            work = self._office.services.unary.get(method)
+            work = self._office.unary.get(method)
             if work is None:
                 raise _unknown(method_number)
             caller = self._office.caller(method, self._proof, self.peer)

@@ -49,6 +49,7 @@ class WireFront:
         self.node_id = config.node_id
         self.address = ""  # where it listens
         self.services = services
+        self.unary = services.unary
         self.budget = budget
         self.calls = calls
         self.logins: Logins | None = None  # None: every client needs a certificate
