@@ -20,7 +20,7 @@ NEVER_SENT = (
     _SLOW_CONNECT,
 )
 # The attempt failed within a round trip: asking the same node again costs no more time.
-SEEN_AT_ONCE = (*NEVER_SENT, CLOSED_BY_PEER, "connection reset")
+SEEN_AT_ONCE = (*(each for each in NEVER_SENT if each != _SLOW_CONNECT), CLOSED_BY_PEER, "connection reset")
 # Nothing at all came from the node's machine, or from its process.
 SILENT = (
     "no route to host",
