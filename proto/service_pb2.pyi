@@ -467,7 +467,7 @@ class ListTopicsResponse(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[_Union[TopicDescription, _Mapping]]] = ..., applied_index: _Optional[int] = ..., token: _Optional[bytes] = ...) -> None: ...
 
 class TopicDescription(_message.Message):
-    __slots__ = ("name", "topic_id", "created_ms", "partitions", "raft_group", "settings", "archived")
+    __slots__ = ("name", "topic_id", "created_ms", "partitions", "raft_group", "settings", "archived", "redacted_at")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     CREATED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -475,6 +475,7 @@ class TopicDescription(_message.Message):
     RAFT_GROUP_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     ARCHIVED_FIELD_NUMBER: _ClassVar[int]
+    REDACTED_AT_FIELD_NUMBER: _ClassVar[int]
     name: str
     topic_id: int
     created_ms: int
@@ -482,7 +483,8 @@ class TopicDescription(_message.Message):
     raft_group: int
     settings: _entry_pb2.TopicSettings
     archived: Archived
-    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., created_ms: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionDescription, _Mapping]]] = ..., raft_group: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.TopicSettings, _Mapping]] = ..., archived: _Optional[_Union[Archived, _Mapping]] = ...) -> None: ...
+    redacted_at: int
+    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., created_ms: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionDescription, _Mapping]]] = ..., raft_group: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.TopicSettings, _Mapping]] = ..., archived: _Optional[_Union[Archived, _Mapping]] = ..., redacted_at: _Optional[int] = ...) -> None: ...
 
 class Archived(_message.Message):
     __slots__ = ("records", "bytes", "time_ms", "may_be_undone")

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final
 
 from quorumlog.client.base import errors
 from quorumlog.client.consumer.consumer import AsyncConsumer
-from quorumlog.client.describe import Topic, topic_description
 from quorumlog.client.table.store import Store
 from quorumlog.proto import service_pb2
 from quorumlog.proto.token import Token
@@ -22,7 +21,8 @@ logger = logging.getLogger("quorumlog.client")
 
 RETRY_S: Final = 1.0  # after no node answered
 _WAIT_MS: Final = 1000  # so late it hears that it is at the end, if compaction has left no record there
-_PARTITIONS_S: Final = 5.0  # between two looks for new partitions
+_LOOK_S: Final = 5.0  # between two looks for new partitions and redactions
+_LOADS_SHARE: Final = 10  # after a load, redactions cause no other for ten times as long
 _NEW_S: Final = 0.1
 _NEW_TIMES: Final = 20
 
@@ -45,7 +45,8 @@ class TableFollower:
         self._store = store
         self._moved = asyncio.Event()
         self._loaded = False
-        self._look_at_s = 0.0  # for new partitions
+        self._look_at_s = 0.0
+        self._reload_at_s = 0.0  # from then on a redaction makes it load again
         self._task: asyncio.Task[None] | None = None
 
     async def loaded(self) -> None:
@@ -109,13 +110,15 @@ class TableFollower:
         self._store.clear()
 
     async def _follow(self) -> None:
-        """Return when the topic has got more partitions."""
+        """Return when the topic has got more partitions, or a record was redacted."""
+        now_s = asyncio.get_running_loop().time
         topic, cluster_id = await self._described()
-        self.has_key_guards = topic.key_guards
+        self.has_key_guards = topic.settings.key_guards
         starts = {each.partition: each.start_offset for each in topic.partitions}
         source = f"{cluster_id}/{topic.name}/{topic.topic_id}/{topic.created_ms}"
+        source += f"/{topic.redacted_at}" if topic.redacted_at else ""
         known = self._store.open(source)
-        if any(offset < starts.get(partition, 0) for partition, offset in known.items()):
+        if not known or any(offset < starts.get(partition, 0) for partition, offset in known.items()):
             self._begin_again()
             known = self._store.open(source)
         self._client._connection.topics.forget(self._topic)  # the consumer has to know all partitions
@@ -125,21 +128,29 @@ class TableFollower:
                 await consumer.seek(self._topic, partition, offset)
             self.positions = starts | known
             self._moved.set()
-            self._look_at_s = asyncio.get_running_loop().time() + _PARTITIONS_S
-            while not await self._has_grown(len(starts)):
+            began_s = now_s()
+            self._look_at_s = began_s + _LOOK_S
+            while not await self._is_outdated(topic):
+                is_loading = not all(
+                    self._has(each.partition, each.high_watermark) for each in topic.partitions
+                )
                 records = await consumer.getmany(_WAIT_MS)
                 self._store.apply(records)
                 await self._advance(consumer, Counter(each.partition for each in records))
                 self._moved.set()
+                if is_loading and records:
+                    self._reload_at_s = now_s() + _LOADS_SHARE * (now_s() - began_s)
 
-    async def _has_grown(self, partitions: int) -> bool:
+    async def _is_outdated(self, known: service_pb2.TopicDescription) -> bool:
         now_s = asyncio.get_running_loop().time()
         if now_s < self._look_at_s:
             return False
-        self._look_at_s = now_s + _PARTITIONS_S
-        return await self._client._connection.topics.partitions(self._topic, fresh=True) > partitions
+        self._look_at_s = now_s + _LOOK_S
+        topic, _ = await self._described()
+        is_redacted = topic.redacted_at > known.redacted_at and now_s >= self._reload_at_s
+        return is_redacted or len(topic.partitions) > len(known.partitions)
 
-    async def _described(self) -> tuple[Topic, str]:
+    async def _described(self) -> tuple[service_pb2.TopicDescription, str]:
         """Return the topic, and the cluster's id: after a restore the same offsets may have other records."""
         connection = self._client._connection
         request = service_pb2.DescribeTopicRequest(name=self._topic, after=[connection.session])
@@ -148,7 +159,8 @@ class TableFollower:
             if cluster_id := Token(answer.token).birth_id:
                 break
             await asyncio.sleep(_NEW_S)  # a cluster that has only begun has no id yet
-        return topic_description(answer.topic), cluster_id.hex()
+        connection.saw(answer.token)  # no replica from before a redaction may serve the load
+        return answer.topic, cluster_id.hex()
 
     async def _advance(self, consumer: AsyncConsumer[bytes, bytes], counts: Mapping[int, int]) -> None:
         """Take over the consumer's positions. `counts`: by partition, how many records came."""

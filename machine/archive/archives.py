@@ -53,12 +53,6 @@ class Archives(Part):
         if present is not None:
             self.topics[topic_id] = present._replace(before=None)
 
-    def forget_deletes(self, topic_id: int, partition: int, end: int, raft_index: int) -> None:
-        """Readers that began before that entry may have missed that a key before offset `end` is gone."""
-        present = self.topics.get(topic_id, NOT_ARCHIVED)
-        gone = _highest(present.deletes_gone, [*[0] * partition, end])
-        self.topics[topic_id] = present._replace(deletes_gone=gone, deletes_since=raft_index)
-
     def may_archive(self, topic_id: int, replaces: int) -> bool:
         """Can a topic get archive files in place of those that entry `replaces` names?"""
         present = self.topics.get(topic_id)
@@ -191,10 +185,6 @@ def _moved(archived: ArchivedTopic, change: entry_pb2.ArchiveTopic | entry_pb2.U
     )
 
 
-def _highest(offsets: Iterable[int], others: Iterable[int]) -> tuple[int, ...]:
-    return tuple(map(max, zip_longest(offsets, others, fillvalue=0)))
-
-
 def _with_tombstones(
     archived: ArchivedTopic,
     present: ArchivedTopic | None,
@@ -217,9 +207,9 @@ def _with_tombstones(
     )
     if present is None or not any(change.deletes_gone):
         return archived
+    gone = zip_longest(present.deletes_gone, change.deletes_gone, fillvalue=0)
     return archived._replace(
-        deletes_gone=_highest(present.deletes_gone, change.deletes_gone),
-        deletes_since=max(present.deletes_since, present.alone_since),
+        deletes_gone=tuple(max(each) for each in gone), deletes_since=present.alone_since
     )
 
 

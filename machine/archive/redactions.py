@@ -24,6 +24,7 @@ from quorumlog.machine.result import RecordsRedacted, Refused
 from quorumlog.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
+from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 
 MAX_OFFSETS: Final = 100_000  # that are hidden at one time: 8 bytes each in every state
 
@@ -80,6 +81,11 @@ class Redactions(Part):
         """Return the offsets of a partition that no one may read, ascending."""
         topic = self.topics.get(topic_id)
         return () if topic is None else topic.offsets.get(partition, ())
+
+    def last_index(self, topic_id: int) -> int:
+        """Return the entry of a topic's last redaction, whether or not that is done; 0: there was none."""
+        through = self._archives.topics.get(topic_id, NOT_ARCHIVED).redacted_through
+        return max(through, self.topics.get(topic_id, _NOTHING).raft_index)
 
     def is_done(self, topic_id: int, index: int) -> bool:
         """Are the bytes gone that entries up to `index` have redacted in a topic?"""
@@ -179,9 +185,6 @@ class Redactions(Part):
         self.topics[topic.topic_id] = hidden._replace(offsets={**hidden.offsets, change.partition: offsets})
         self._topics.thinned(topic.topic_id, context)
         self._archives.settle(topic.topic_id)  # what a compaction has taken out has the same keys
-        if self._level.level >= 3 and topic.settings.is_compacted:  # as if a tombstone of the key had expired
-            end = max(change.offsets) + 1
-            self._archives.forget_deletes(topic.topic_id, change.partition, end, context.raft_index)
         return RecordsRedacted(topic.topic_id)
 
     def _finish(self, topic_id: int, through: int) -> Hidden:

@@ -243,7 +243,9 @@ class TopicService:
         await self._freshness.reached(request.consistency, asked, deadline)
 
     def _describe(self, topic: Topic) -> service_pb2.TopicDescription:
-        return describe(topic, self._machine.archives.topics.get(topic.topic_id))
+        described = describe(topic, self._machine.archives.topics.get(topic.topic_id))
+        described.redacted_at = self._machine.redactions.last_index(topic.topic_id)
+        return described
 
     def _answer(self, topic: service_pb2.TopicDescription, raft_index: int) -> bytes:
         token = token_at(self._machine, raft_index)

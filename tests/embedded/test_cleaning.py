@@ -7,7 +7,8 @@ from contextlib import suppress
 import pytest
 
 import quorumlog
-from quorumlog.client import DeletesMissed, InvalidRequest, ProducerRecord
+from quorumlog.client import InvalidRequest, ProducerRecord
+from quorumlog.client.table import follower
 from quorumlog.machine import feature_level
 from quorumlog.machine.archive import redactions
 from quorumlog.node.cleaner import cleaner, planner
@@ -228,9 +229,26 @@ async def test_a_stored_table_learns_that_a_key_was_redacted(log, tmp_path_facto
     await redact(log, "orders", 0, 1)
     async with log.table("orders", store=store) as table:
         assert await table.get(b"ada", consistency="linearizable") is None
-    async with log.consumer("orders", start=1, strict=True) as consumer:
-        with pytest.raises(DeletesMissed):
-            await consumer.getone()
+
+
+async def test_tables_that_have_read_a_record_forget_it_when_it_is_redacted(
+    log, tmp_path_factory, monkeypatch
+):
+    monkeypatch.setattr(follower, "_LOOK_S", 0.05)
+    monkeypatch.setattr(follower, "_WAIT_MS", 50)
+    store = tmp_path_factory.mktemp("table") / "orders.db"
+    await log.create_topic("orders", cleanup="compact")
+    async with asyncio.timeout(20), log.table("orders") as table:
+        await table.put(b"ada", b"address")
+        await table.put(b"bob", b"kept")
+        async with log.table("orders", store=store) as stored:
+            assert await stored.count() == 2
+        await log.redact("orders", 0, 0)
+        while await table.items() != [(b"bob", b"kept")]:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    await until(lambda: not group_of(log).machine.redactions.topics)
+    async with log.table("orders", store=store) as stored:
+        assert await stored.items() == [(b"bob", b"kept")]
 
 
 async def test_a_key_may_have_more_values_than_the_limit_of_pending_redactions(log, monkeypatch):
