@@ -27,4 +27,8 @@ def duration_ms(name: str, value: object) -> int:
         raise WrongType(f"{name}: expected a timedelta or {DURATION}, got {shown(value)}")
     if found < dt.timedelta():
         raise InvalidRequest(f"{name}: expected a duration that is not negative, got {value!r}")
+    if isinstance(value, str) and dt.timedelta() < found < dt.timedelta(
+        milliseconds=1
+    ):  # 0 may mean no limit
+        raise InvalidRequest(f"{name}: expected 0 or at least 1ms, got {value!r}")
     return found // dt.timedelta(milliseconds=1)

@@ -151,7 +151,11 @@ class Redactions(Part):
         first = 0 if is_level_3 else partition.start_offset  # a trimmed record may still be on the disks
         if not change.offsets or any(not first <= each < partition.next_offset for each in change.offsets):
             place = f"{topic.name}/{change.partition}"
-            expected = f"{first} to {partition.next_offset - 1}"
+            expected = (
+                f"{first} to {partition.next_offset - 1}"
+                if first < partition.next_offset
+                else "none, it is empty"
+            )
             return Refused(
                 Reason.BAD_REQUEST, f"{place}: offsets: expected {expected}, got {[*change.offsets][:5]}"
             )

@@ -2,6 +2,8 @@
 
 import pytest
 
+from quorumlog.client import InvalidRequest
+from quorumlog.client.base.duration import duration_ms
 from quorumlog.client.topic_limits import TopicLimits
 from quorumlog.command.shell import numbers
 from quorumlog.node.config import parse
@@ -47,3 +49,9 @@ def test_an_unclear_duration_is_refused(text):
 def test_an_unclear_size_is_refused(text):
     with pytest.raises(ValueError, match="expected"):
         size_bytes(text)
+
+
+def test_less_than_a_millisecond_does_not_become_no_limit():
+    with pytest.raises(InvalidRequest, match="expected 0 or at least 1ms"):
+        duration_ms("retention", "500us")
+    assert [duration_ms("retention", text) for text in ("0s", "1500us")] == [0, 1]
