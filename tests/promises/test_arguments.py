@@ -102,6 +102,7 @@ USUAL: dict[str, Any] = {
     "min_compaction_lag": "1m",
     "max_compaction_lag": "1d",
     "delete_retention": "1h",
+    "expires_after": "1h",
     "max_record_bytes": 1_000_000,
     "key_guards": True,
     "role": "consume",
