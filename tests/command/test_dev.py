@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from quorumlog.command.dev.state import DevNode, DevState, read_state
-from quorumlog.local.addresses import Addresses, free_ports
+from quorumlog.local.addresses import Addresses, _is_free, _own_ports, free_ports
 from tests.support.waiting import UNIT_S, eventually
 
 COMMAND = [sys.executable, "-m", "quorumlog.command.main"]
@@ -48,14 +48,14 @@ class Dev:
 
     def start(self, *arguments: str) -> None:
         # The usual ports may be in use on this machine, for example by another test.
-        done = self("dev", "start", "--port", str(_three_in_a_row()), "--nodes", "1", *arguments)
+        done = self("dev", "start", "--port", str(_four_in_a_row()), "--nodes", "1", *arguments)
         assert done.returncode == 0, done.stderr
 
 
-def _three_in_a_row() -> int:
+def _four_in_a_row() -> int:
     while True:
         (port,) = free_ports(1)
-        if len(set(free_ports(1)) & {port + 1, port + 2}) == 0:
+        if all(each in _own_ports() and _is_free(each) for each in range(port, port + 4)):
             return port
 
 
