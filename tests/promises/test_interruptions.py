@@ -184,11 +184,13 @@ class Alarms:
     def __init__(self) -> None:
         self._is_armed = False
         self._before = signal.signal(signal.SIGUSR1, self._interrupt)
+        self._report, sys.unraisablehook = sys.unraisablehook, self._discarded
 
     def close(self) -> None:
         """Let the signal be what it was."""
         self._is_armed = False
         signal.signal(signal.SIGUSR1, self._before)
+        sys.unraisablehook = self._report
 
     def during(self, dice: random.Random, call: Callable[[], Any]) -> Any:
         """Return what a call returns; it is interrupted, or not. Raises Interrupted."""
@@ -209,6 +211,11 @@ class Alarms:
         if self._is_armed and frame is not None:
             self._is_armed = False
             raise Interrupted
+
+    def _discarded(self, unraisable: Any) -> None:
+        """Python discards an exception inside a finalizer. The call is then not interrupted."""
+        if unraisable.exc_type is not Interrupted:
+            self._report(unraisable)
 
 
 @pytest.fixture
