@@ -22,7 +22,7 @@ from quorumlog.machine.feature_level import UnknownEntry
 from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import DirectoryCopied, DirectoryDamaged, DirectoryRefused
 from quorumlog.node.config.node_config import Config, ConfigError, add_flags, build, effective, gather
-from quorumlog.node.grpc.listener import raise_descriptor_limit
+from quorumlog.node.descriptor_limit import fit_descriptor_limit
 from quorumlog.node.logs.audit import write_audit_to
 from quorumlog.node.logs.output import write_log
 from quorumlog.node.logs.request import record_with_ids
@@ -93,7 +93,7 @@ def run(config: Config) -> int:
 
     if sys.stderr is not None:
         faulthandler.enable()  # says where a crash, or systemd's watchdog, found the node
-    raise_descriptor_limit(config.limits.connections)
+    config = fit_descriptor_limit(config)
     exporting = export_spans(config.node_id, os.environ)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from threading import Lock
 
 from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS
+from quorumlog.storage.files import NO_SPACE_ERRORS, opening_to_read
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.state import StateFile, decode_state, encode_state
 from quorumlog.storage.view import SealedView
@@ -75,11 +75,13 @@ class DerivedFiles:
         """Map a view; damage that is met in it later is reported. Raises Damaged."""
         path = self._directory.file(base, "view")
         try:
-            file = self._directory.files.open(path, writable=False)
+            with opening_to_read(path.name):
+                file = self._directory.files.open(path, writable=False)
+                size = file.size()
+                data = file.map(size) if size else memoryview(b"")
         except FileNotFoundError as error:
             raise Damaged(path.name, 0, None, "the file is missing") from error
-        size = file.size()
-        return SealedView(file.map(size) if size else memoryview(b""), path.name, report)
+        return SealedView(data, path.name, report)
 
     def usable_states(self, bases: tuple[int, ...]) -> list[int]:
         """Return the bases of the states that lack no view of the segments before them, newest first."""
@@ -105,7 +107,8 @@ class DerivedFiles:
         """Open the state as of `base - 1`. Raises Damaged."""
         path = self._directory.file(base, "state")
         try:
-            return StateFile(self._directory.files.open(path, writable=False), base, path.name)
+            with opening_to_read(path.name):
+                return StateFile(self._directory.files.open(path, writable=False), base, path.name)
         except FileNotFoundError as error:
             raise Damaged(path.name, 0, None, "the file is missing") from error
 

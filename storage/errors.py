@@ -1,13 +1,14 @@
 """Errors of storage, by what the caller can do.
 
     StorageError
-      NoSpace          the disk is full; nothing was changed: free some and try again
+      NoSpace          the disk is full or no file can be opened; nothing was changed: try again later
       OutOfLog         the entry is not here: dropped by retention, truncated, or not yet appended
       NotHere          an archive file is on its way from another node
       KeyMissing       a batch needs an encryption key that is not here
       NotAuthentic     an encrypted batch was altered, checksums included
       Damaged          a checksum or a structure is wrong; the file is fenced: fetch it from a peer
         StateLost        the log begins later than entry 1, and no state is left to apply it to
+        Unreadable       the file cannot be opened now; it is not fenced: try again later
       SyncFailed       the content of the disk is unknown: end the process, never retry
         DirectoryGone    the log's directory was deleted or moved: writes reach no file that stays
       CannotOpen       the directory is not for us; nothing was changed
@@ -26,7 +27,7 @@ class StorageError(Exception):
 
 
 class NoSpace(StorageError):
-    """The disk is full. The log is as it was before the call and goes on working."""
+    """The disk is full, or no file descriptor is free. The log is unchanged and keeps working."""
 
 
 class OutOfLog(StorageError):
@@ -57,6 +58,13 @@ class Damaged(StorageError):
 
 class StateLost(Damaged):
     """Entries before the log's first one were dropped, and no state that covers them can be read."""
+
+
+class Unreadable(Damaged):
+    """A file cannot be opened for lack of descriptors or memory.
+
+    Readers wait as they do for a repair, but nothing is known to be wrong with the file.
+    """
 
 
 class SyncFailed(StorageError):

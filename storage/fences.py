@@ -13,7 +13,7 @@ from threading import Lock
 from types import MappingProxyType
 from typing import NamedTuple
 
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Damaged, Unreadable
 
 # Places to remember. More would only repeat that the disk is dying.
 MAX_DAMAGE = 1000
@@ -60,6 +60,8 @@ class Fences:
 
     def report(self, damage: Damaged) -> None:
         """Remember damage, and fence the file if it is a sealed one."""
+        if isinstance(damage, Unreadable):
+            return
         file = SealedFile.named(damage.file)
         with self._lock:
             self._remember(damage)

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Protocol
 
 from quorumlog.proto.checksum import Buffer
-from quorumlog.storage.errors import Locked, SyncFailed
+from quorumlog.storage.errors import Locked, SyncFailed, Unreadable
 from quorumlog.storage.platform import PLATFORM, Platform
 from quorumlog.storage.stamp import NO_STAMP, Stamp, stamp_of
 
@@ -42,8 +42,12 @@ _GONE_ERRORS = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
 # The errors of locking a directory if it cannot be locked: NFS wants a descriptor that may write.
 _CANNOT_LOCK_ERRORS = frozenset({errno.EBADF, errno.EINVAL, errno.ENOTSUP, errno.ENOLCK})
 
-# The errors of a full disk and of a full quota.
-NO_SPACE_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT})
+# The process or the system has no file descriptor left. Only an open fails so, never a write or a sync.
+NO_DESCRIPTOR_ERRORS = frozenset({errno.EMFILE, errno.ENFILE})
+# The errors that leave a file as it was and end when there is room: on the disk, in a quota, or for an open.
+NO_SPACE_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT}) | NO_DESCRIPTOR_ERRORS
+# The errors of an open that say nothing about the file.
+_PASSING_ERRORS = NO_DESCRIPTOR_ERRORS | {errno.ENOMEM, errno.EINTR}
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +148,9 @@ class FileSystem(Protocol):
 
     def free_bytes(self, path: Path) -> int:
         """Return the free space of the file system that holds a directory."""
+
+    def cache_limit(self, usual: int) -> int:
+        """Return how many files a cache may keep open now: fewer than usual while descriptors are scarce."""
 
 
 class OsFile:
@@ -277,6 +284,9 @@ class OsFiles:
         if create:
             path.unlink(missing_ok=True)
             flags |= os.O_CREAT | os.O_EXCL
+        return self._open(path, flags)
+
+    def _open(self, path: Path, flags: int) -> File:
         return OsFile(path, flags, self._platform, has_stamp=self._stamps)
 
     def rename(self, source: Path, target: Path) -> None:
@@ -324,6 +334,30 @@ class OsFiles:
         """See FileSystem."""
         status = os.statvfs(path)
         return status.f_bavail * status.f_frsize
+
+    def cache_limit(self, usual: int) -> int:
+        """See FileSystem."""
+        return usual
+
+
+def lacks_descriptors(error: BaseException | None) -> bool:
+    """Return whether an error, or one that caused it, is a failure to get a file descriptor."""
+    seen = []  # an error that is raised again can be its own cause
+    while error is not None and not isinstance(error, OSError) and error not in seen:
+        seen.append(error)
+        error = error.__cause__
+    return isinstance(error, OSError) and error.errno in NO_DESCRIPTOR_ERRORS
+
+
+@contextlib.contextmanager
+def opening_to_read(name: str) -> Iterator[None]:
+    """Raise Unreadable if the block cannot open the named file for a reason that will pass."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in _PASSING_ERRORS:
+            raise
+        raise Unreadable(name, 0, None, f"cannot be read now: {error}") from error
 
 
 def _size_of(entry: os.DirEntry[str]) -> int:

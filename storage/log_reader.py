@@ -6,7 +6,6 @@ never changes them in place. A file stays open as long as a reader holds it.
 
 from __future__ import annotations
 
-import errno
 from bisect import bisect_right
 from collections.abc import Callable, Mapping
 from itertools import pairwise
@@ -25,7 +24,7 @@ from quorumlog.storage.check import (
 from quorumlog.storage.derived_files import DerivedFiles
 from quorumlog.storage.errors import Damaged, OutOfLog
 from quorumlog.storage.fences import Fences, SealedFile
-from quorumlog.storage.files import File
+from quorumlog.storage.files import File, opening_to_read
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log_options import LogOptions
 from quorumlog.storage.manifest import LogIdentity, Manifest
@@ -39,9 +38,6 @@ from quorumlog.storage.segment_sizes import SegmentSizes
 from quorumlog.storage.state import StateFile
 from quorumlog.storage.view import SealedView
 from quorumlog.storage.view_set import ViewSet
-
-# Errors of opening a file that pass, and say nothing of the file.
-_PASSING_ERRORS = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EINTR})
 
 
 class LogReader:
@@ -332,9 +328,9 @@ class LogReader:
         if not self._is_sealed(file):
             raise OutOfLog(file.base, self.first_index, self.last_index)
         try:
-            opened = copy or self._directory.files.open(
-                self._directory.file(file.base, file.suffix), writable=False
-            )
+            with opening_to_read(file.name):
+                path = self._directory.file(file.base, file.suffix)
+                opened = copy or self._directory.files.open(path, writable=False)
         except FileNotFoundError as error:
             raise Damaged(file.name, 0, None, "the file is missing") from error
         source = Source(opened, file.name)
@@ -360,7 +356,8 @@ class LogReader:
 
     def _header_of(self, bases: tuple[int, ...], number: int, active: ActiveSegment) -> SegmentHeader:
         try:
-            return self._sealed.header_of(bases, number, active)
+            with opening_to_read(file_name(bases[number], "log")):
+                return self._sealed.header_of(bases, number, active)
         except FileNotFoundError as error:
             raise Damaged(file_name(bases[number], "log"), 0, None, "the file is missing") from error
         except OSError as error:
@@ -405,9 +402,10 @@ class LogReader:
 
     def _get_sealed(self, bases: tuple[int, ...], number: int, active: ActiveSegment) -> Segment:
         try:
-            return self._sealed.get(
-                bases, number, active, lambda: self._bases is bases and self._truncations % 2 == 0
-            )
+            with opening_to_read(file_name(bases[number], "log")):
+                return self._sealed.get(
+                    bases, number, active, lambda: self._bases is bases and self._truncations % 2 == 0
+                )
         except FileNotFoundError as error:
             base = bases[number]
             if number_of(self._bases, base) is None:
@@ -417,6 +415,5 @@ class LogReader:
             raise damage from error
         except OSError as error:
             damage = Damaged(file_name(bases[number], "log"), 0, None, f"cannot be read: {error}")
-            if error.errno not in _PASSING_ERRORS:
-                self.report(damage)
+            self.report(damage)
             raise damage from error

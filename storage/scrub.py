@@ -10,7 +10,7 @@ from collections.abc import Generator
 from dataclasses import dataclass
 
 from quorumlog.storage.check import FileCheck, LogCheck, Steps
-from quorumlog.storage.errors import Damaged, OutOfLog
+from quorumlog.storage.errors import Damaged, OutOfLog, Unreadable
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log_reader import LogReader
 
@@ -82,7 +82,7 @@ class Scrub:
             while not check.is_done:
                 yield check.step(1)
             check.file.forget_cache()
-        except OutOfLog:
+        except (OutOfLog, Unreadable):  # the next walk checks a file that cannot be opened now
             return None
         except Damaged as damage:
             # While it was read it may have been cut, or dropped: then it is simply not there any more.

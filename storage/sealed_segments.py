@@ -125,7 +125,8 @@ class SealedSegments:
     def _insert(self, segment: Segment) -> None:
         self._open[segment.base] = segment
         self._open.move_to_end(segment.base)
-        while len(self._open) > self._limit or (len(self._open) > 1 and self._index_bytes > INDEX_BYTES_MAX):
+        limit = self._directory.files.cache_limit(self._limit)
+        while len(self._open) > limit or (len(self._open) > 1 and self._index_bytes > INDEX_BYTES_MAX):
             self._open.popitem(last=False)
 
     @property

@@ -103,14 +103,17 @@ class Spare:
         return spare
 
     def install(self, spare: SpareFiles, header: SegmentHeader) -> ActiveSegment:
-        """Give the files their names, durably, and return the segment. Raises OSError."""
+        """Give the files their names, durably, and return the segment. Raises OSError or SyncFailed."""
         files = self._directory.files
         try:
             files.rename(self._index_path, self._directory.file(header.base, "index"))
             files.rename(self._log_path, self._directory.file(header.base, "log"))
-            self._directory.sync()
         finally:
             self._is_taken = False
+        try:
+            self._directory.sync()
+        except OSError as error:  # the log cannot stay in the old segment: the new one has its name
+            raise SyncFailed(f"new segment {header.base}: fsync of its directory: {error}") from error
         return empty_segment(self._directory, header, spare)
 
     def discard(self) -> None:

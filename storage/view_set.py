@@ -286,7 +286,7 @@ class ViewSet:
         view = self._open.get(base)
         if view is None:
             view = self._open[base] = self._source.open_view(base)
-            if len(self._open) > OPEN_VIEWS:
+            while len(self._open) > self.archive.directory.files.cache_limit(OPEN_VIEWS):
                 self._open.popitem(last=False)
         else:
             self._open.move_to_end(base)

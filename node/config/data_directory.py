@@ -32,7 +32,8 @@ from typing import Final
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.raft.engine.hard_state import HardState
 from quorumlog.raft.upkeep import confirmation_file as recorder
-from quorumlog.storage.files import FileSystem, OsFiles, read_file, replace_file
+from quorumlog.storage.descriptor_reserve import ReservedFiles
+from quorumlog.storage.files import FileSystem, read_file, replace_file
 from quorumlog.storage.log import Log
 from quorumlog.storage.manifest import NAME as MANIFEST_NAME
 from quorumlog.storage.manifest import NO_DIRECTORY, LogIdentity
@@ -223,7 +224,7 @@ def open_directory(
 
     Raises DirectoryRefused if it belongs to another, DirectoryDamaged, OSError, storage's SyncFailed.
     """
-    files = files or OsFiles()
+    files = files or ReservedFiles()
     files.make_directory(path)
     content = read_file(files, path / _NAME)
     if content is None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import resource
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -35,8 +34,6 @@ _HANDSHAKE_MS = 5_000
 _CONNECTION_AGE_MS = 3_600_000
 # Keeps the window of a stream at 64 KiB until it is read; gRPC would widen it to megabytes.
 _FOR_STRANGERS = (("grpc.http2.bdp_probe", 0),)
-# Other files that a node keeps open: segments, peers, channels, the interpreter's own.
-_OTHER_DESCRIPTORS = 1024
 
 
 class Server(Protocol):
@@ -100,34 +97,6 @@ def open_login_port(
         raise OSError(f"login.listen: {listen} cannot be bound: {error}") from error
     address = advertised if advertised.port else advertised.with_port(port)
     return ClientPort(server, address, partial(cut_connection, port=port))
-
-
-def raise_descriptor_limit(connections: int) -> None:
-    """Let the process open as many files as the system allows, and warn if that is too few."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-            soft = hard
-        except (ValueError, OSError):
-            soft = _raised_to(connections + _OTHER_DESCRIPTORS, soft, hard)
-    if soft != resource.RLIM_INFINITY and soft < connections + _OTHER_DESCRIPTORS:
-        logger.warning(
-            "%d files may be open, which is too few for limits.connections (%d) and %d others",
-            soft, connections, _OTHER_DESCRIPTORS,
-        )  # fmt: skip
-
-
-def _raised_to(wanted: int, soft: int, hard: int) -> int:
-    """Raise the limit as far as needed, if not to the hard one: macOS names one that it does not grant."""
-    if soft == resource.RLIM_INFINITY or soft >= wanted:
-        return soft
-    try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-    except (ValueError, OSError) as error:
-        logger.warning("the limit of open files cannot be raised from %d to %d: %s", soft, wanted, error)
-        return soft
-    return wanted
 
 
 def _options(connections: int) -> tuple[tuple[str, int], ...]:

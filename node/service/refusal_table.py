@@ -49,6 +49,8 @@ def refused_for(error: Exception) -> Refused:
         return error.refused
     if isinstance(error, raft_errors.NotLeader):
         return _not_leader(error)
+    if isinstance(error, storage_errors.Unreadable):
+        return Refused(Reason.BUSY, str(error))
     if isinstance(error, storage_errors.Damaged):
         return _damaged(error)
     for kind, reason in _REASONS:

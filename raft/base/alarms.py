@@ -8,8 +8,10 @@ import math
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from quorumlog.storage.errors import Damaged, NoSpace
+from quorumlog.raft.base import errors
+from quorumlog.storage.errors import Damaged, NoSpace, Unreadable
 from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.files import lacks_descriptors
 from quorumlog.storage.log import Log
 
 logger = logging.getLogger(__name__)
@@ -44,6 +46,7 @@ class Alarms:
         self._unsealed: dict[str, Damaged] = {}  # by file name: found by the sender, in files not sealed yet
         self._unsealed_seen: set[str] = set()
         self._look_at = 0.0
+        self._lacks_descriptors = False  # why the last write found no room
 
     def ensure_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
         """Is there room for `count` more entries? Asked before the engine hears of them."""
@@ -75,14 +78,25 @@ class Alarms:
         return True
 
     def disk_full(self, error: NoSpace) -> None:
-        """A write found no room on the disk."""
-        if Alarm.DISK_FULL not in self.raised:
+        """A write found no room on the disk, or no descriptor for a new file."""
+        lacked, self._lacks_descriptors = self._lacks_descriptors, lacks_descriptors(error)
+        if self._lacks_descriptors:
+            if not lacked:
+                logger.error("writes that need a new file wait until a file descriptor is free: %s", error)
+        elif Alarm.DISK_FULL not in self.raised:
             logger.error("the disk is full, writes are refused until there is room: %s", error)
             self.raised.add(Alarm.DISK_FULL)
             self._changed()
 
+    def refusal(self) -> errors.NotProposed:
+        """Return the error for a proposal that found no room. Clients retry Busy."""
+        if self._lacks_descriptors:
+            return errors.Busy("the leader has no file descriptor left for its log")
+        return errors.NoSpace("the leader's disk is full")
+
     def has_room(self) -> None:
         """A write found room on the disk."""
+        self._lacks_descriptors = False
         if Alarm.DISK_FULL in self.raised:
             logger.warning("there is room on the disk again")
             self.raised.discard(Alarm.DISK_FULL)
@@ -116,7 +130,7 @@ class Alarms:
         The log has fenced a sealed file already. A file that is still written to cannot be repaired: it is
         noted until it is sealed.
         """
-        file = SealedFile.named(error.file)
+        file = None if isinstance(error, Unreadable) else SealedFile.named(error.file)
         if file is not None and file.suffix == "log" and not self._log.is_sealed(file.base):
             self._unsealed.setdefault(error.file, error)
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import resource
 import socket
 import ssl
 from collections.abc import Callable
@@ -24,6 +25,7 @@ logger = logging.getLogger(__name__)
 HANDSHAKES_MAX: Final = 64
 HANDSHAKE_TIMEOUT_S: Final = 3.0
 BACKLOG: Final = 128  # that the kernel holds while the loop is busy
+HEADROOM: Final = 32  # descriptors that no accepted connection gets: for files, and for dialling peers
 # Descriptors or memory have run out. Some handshakes end in a moment; trying at once would only burn the
 # processor.
 _PAUSE_S: Final = 0.1
@@ -85,6 +87,10 @@ class Acceptor:
             self._loop.remove_reader(listening)
             self._loop.call_later(_PAUSE_S, self._listen, listening)
             return
+        if _is_among_last(accepted):
+            logger.debug("a connection is closed: few file descriptors are left")
+            accepted.close()
+            return
         self._begin(accepted)
 
     def _begin(self, accepted: socket.socket) -> None:
@@ -122,6 +128,12 @@ def _accepted(listening: socket.socket) -> socket.socket:
     accepted, _ = listening.accept()
     accepted.setblocking(False)
     return accepted
+
+
+def _is_among_last(accepted: socket.socket) -> bool:
+    """The system hands out the lowest free number, so a high one shows that all below it are in use."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return limit != resource.RLIM_INFINITY and accepted.fileno() >= limit - HEADROOM
 
 
 def _shut_down(accepted: socket.socket) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from quorumlog.proto.entry_pb2 import Member
-from quorumlog.raft.base.errors import Dropped, MembershipRefused, NoSpace
+from quorumlog.raft.base.errors import Dropped, MembershipRefused
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.engine.engine import SUCCESS
 from quorumlog.raft.engine.journal import Draft
@@ -215,7 +215,7 @@ class MemberChanges:
         has_room = self._alarms.ensure_space(len(payload), 1, rolls=rolls)
         if not (has_room and self._engine.append(Draft(layout.KIND_MEMBERSHIP, (payload,)), landed)):
             if pending is not None:
-                pending.resolve(NoSpace("the leader's disk is full"))
+                pending.resolve(self._alarms.refusal())
             return
         self._is_own = pending is None
         if pending is not None:

@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from quorumlog.proto.entry import entry_parts
-from quorumlog.raft.base.errors import NoSpace, Stopping, Unsupported
+from quorumlog.raft.base.alarms import Alarms
+from quorumlog.raft.base.errors import Stopping, Unsupported
 from quorumlog.raft.base.histogram import Histogram
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.raft.engine.engine import SUCCESS
@@ -69,17 +70,17 @@ class Proposer:
                 continue
             draft = self._draft_of(group, level)
             if not self._has_room(draft, self._alarms.ensure_space):
-                group = _refuse_for_space(group, keeps_urgent=True)
+                group = _refuse_for_space(group, self._alarms, keeps_urgent=True)
                 draft = self._draft_of(group, level)
                 if not group or not self._has_room(draft, self._alarms.ensure_urgent_space):
-                    _refuse_for_space(group, keeps_urgent=False)
+                    _refuse_for_space(group, self._alarms, keeps_urgent=False)
                     continue  # nothing else would wake for those behind it
             index = self._journal.last_index + 1
             term = self._engine.term
             self._stages.appended(index, group[0].queued_at)
             landed = partial(self._landed, index, term, self._clock())
             if not self._engine.append(draft, landed):
-                _refuse_for_space(group, keeps_urgent=False)
+                _refuse_for_space(group, self._alarms, keeps_urgent=False)
                 continue
             proposals.proposed(index, term, group, self._durability.policy)
             assert self._journal.last_index == index
@@ -109,14 +110,16 @@ class Proposer:
             self.proposals.dropped(index, term)
 
 
-def _refuse_for_space(group: Sequence[PendingProposal], *, keeps_urgent: bool) -> list[PendingProposal]:
-    """Refuse proposals because the disk is full; return the others."""
+def _refuse_for_space(
+    group: Sequence[PendingProposal], alarms: Alarms, *, keeps_urgent: bool
+) -> list[PendingProposal]:
+    """Refuse proposals because the log has no room; return the others."""
     kept = []
     for pending in group:
         if keeps_urgent and pending.proposal.is_urgent:
             kept.append(pending)
         else:
-            pending.resolve(NoSpace("the leader's disk is full"))
+            pending.resolve(alarms.refusal())
     return kept
 
 

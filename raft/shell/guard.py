@@ -19,6 +19,7 @@ from quorumlog.raft.base.errors import (
 )
 from quorumlog.raft.base.fatal import Fatal
 from quorumlog.storage.errors import Damaged, DirectoryGone, SyncFailed
+from quorumlog.storage.files import lacks_descriptors
 from quorumlog.storage.frame import BadFrame
 from quorumlog.storage.log import Log
 
@@ -58,6 +59,8 @@ class Guard:
         gone = error if isinstance(error, DirectoryGone) else self._gone()
         if gone is not None:  # then any other error came from that
             self._end(EXIT_DIRECTORY_GONE, str(gone), f"; {WHEN_GONE}", error)
+        elif lacks_descriptors(error):  # amid a step that can be neither finished nor undone
+            self._end(EXIT_SYNC_FAILED, f"no file descriptor is left: {error}", "; start again", error)
         elif isinstance(error, Fatal):
             advice = f"; {WHEN_DAMAGED}" if error.exit_code == EXIT_DAMAGED else ""
             self._end(error.exit_code, str(error), advice, error)

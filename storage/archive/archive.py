@@ -17,7 +17,7 @@ from quorumlog.storage.check import PIECE_BYTES, FileCheck, Source, Steps
 from quorumlog.storage.copy import Copy
 from quorumlog.storage.errors import Damaged, NoSpace, NotHere, SyncFailed
 from quorumlog.storage.fences import Fences, SealedFile
-from quorumlog.storage.files import NO_SPACE_ERRORS, File, OsFiles
+from quorumlog.storage.files import NO_SPACE_ERRORS, File, OsFiles, opening_to_read
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.view import BatchRow
@@ -126,7 +126,8 @@ class Archive:
             raise NotHere(f"{path.name} is not here yet")
         self._fences.check(sum_, SUFFIX)
         try:
-            file = BatchFile.of_archive(self.directory.files, path, self._fences.report)
+            with opening_to_read(path.name):
+                file = BatchFile.of_archive(self.directory.files, path, self._fences.report)
         except FileNotFoundError as error:
             damage = Damaged(path.name, 0, None, "the file is missing")
             self._fences.report(damage)
@@ -135,7 +136,7 @@ class Archive:
             self._fences.report(damage)
             raise
         self._open[sum_] = file
-        if len(self._open) > OPEN_FILES:
+        while len(self._open) > self.directory.files.cache_limit(OPEN_FILES):
             self._open.popitem(last=False)
         return file
 
@@ -230,14 +231,19 @@ class Archive:
         """Return the check of a file, or of a copy that is to take its place. Raises Damaged."""
         path = self.directory.file(file.base, SUFFIX)
         try:
-            source = Source(copy or self.directory.files.open(path, writable=False), file.name)
+            with opening_to_read(file.name):
+                source = Source(copy or self.directory.files.open(path, writable=False), file.name)
         except FileNotFoundError as error:
             raise Damaged(file.name, 0, None, "the file is missing") from error
         return FileCheck(source, _check_sum(source, file.base))
 
     def begin_copy(self, file: SealedFile) -> Copy:
         """Return an empty copy. Raises NoSpace or SyncFailed."""
-        self.prepare()
+        try:
+            self.prepare()
+        except OSError as error:
+            kind = NoSpace if error.errno in NO_SPACE_ERRORS else SyncFailed
+            raise kind(f"{file.name}: {error}") from error
         return Copy(self.directory, file)
 
     def install_copy(self, copy: Copy, _checked: object = None) -> None:

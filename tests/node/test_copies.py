@@ -265,7 +265,7 @@ class TestStamps:
         os.close(descriptor)
 
     def test_without_stamps_nothing_is_a_copy(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(directory, "OsFiles", lambda: OsFiles(stamps=False))
+        monkeypatch.setattr(directory, "ReservedFiles", lambda: OsFiles(stamps=False))
         shutil.copytree(used(tmp_path / "data"), tmp_path / "copy")
         start(tmp_path / "copy")[0].close()
 

@@ -419,6 +419,9 @@ class SimulatedDisk:
         """See storage.files."""
         return False
 
+    def cache_limit(self, usual: int) -> int:
+        return usual
+
     def free_bytes(self, path: Path) -> int:
         """See storage.files."""
         self.call("free_bytes", path)

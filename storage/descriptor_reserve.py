@@ -1,0 +1,121 @@
+"""A file system that keeps working when the rest of the process has used up its file descriptors.
+
+It holds spare descriptors, and closes one when an open fails. Another thread can take the freed descriptor
+first, so an open can still fail. Callers retry that later. They cannot retry the sync of a directory after
+a rename, so directories stay open.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+from quorumlog.storage.files import NO_DESCRIPTOR_ERRORS, DirectoryEntry, File, OsFile, OsFiles
+
+logger = logging.getLogger(__name__)
+
+# Covers the next segment, a seal, a vote and a few reads at once, and the caches at their smallest.
+SPARES: Final = 24
+
+_Result = TypeVar("_Result")
+
+
+class _Reserve:
+    """Spare descriptors, for any thread. It has no lock, because `refill` also runs in finalizers."""
+
+    def __init__(self) -> None:
+        self._spares: list[int] = []
+        self.refill()
+
+    def __del__(self) -> None:
+        while self._spares:
+            os.close(self._spares.pop())
+
+    @property
+    def is_in_use(self) -> bool:
+        return len(self._spares) < SPARES
+
+    def refill(self) -> None:
+        with contextlib.suppress(OSError):
+            while self.is_in_use:
+                self._spares.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
+
+    def run(self, opening: Callable[[], _Result]) -> _Result:
+        """Return the result of a call that needs a descriptor, spending spares until it gets one."""
+        self.refill()
+        while True:
+            try:
+                return opening()
+            except OSError as error:
+                if error.errno not in NO_DESCRIPTOR_ERRORS:
+                    raise
+                if not self.is_in_use:
+                    logger.warning("no file descriptor is free, so the log uses its reserve: %s", error)
+                try:
+                    os.close(self._spares.pop())
+                except IndexError:
+                    raise error from None
+
+
+class _ReservedFile(OsFile):
+    """A file that returns its descriptor to the reserve before a new connection can take it."""
+
+    __slots__ = ("_reserve",)
+
+    def __init__(self, path: Path, flags: int, reserve: _Reserve) -> None:
+        self._reserve = reserve
+        super().__init__(path, flags)
+
+    def __del__(self) -> None:
+        if self._descriptor >= 0:
+            os.close(self._descriptor)
+            self._reserve.refill()
+
+    def map(self, size: int) -> memoryview:
+        """See File. A map has a descriptor of its own."""
+        return self._reserve.run(partial(super().map, size))
+
+    def is_at(self, path: Path) -> bool:
+        return os.path.samestat(os.fstat(self._descriptor), os.stat(path))
+
+
+class ReservedFiles(OsFiles):
+    """See the module. The spares and the directories close with the last reference to it or its files."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._reserve = _Reserve()
+        self._directories: dict[Path, _ReservedFile] = {}  # a node has four
+
+    def cache_limit(self, usual: int) -> int:
+        """See FileSystem."""
+        return min(usual, 2) if self._reserve.is_in_use else usual
+
+    def _open(self, path: Path, flags: int) -> File:
+        return self._reserve.run(partial(_ReservedFile, path, flags, self._reserve))
+
+    def list(self, path: Path) -> list[DirectoryEntry]:
+        """See FileSystem."""
+        self._directory(path)  # a log lists its directories when it opens
+        return self._reserve.run(partial(super().list, path))
+
+    def make_directory(self, path: Path) -> None:
+        """See FileSystem."""
+        super().make_directory(path)
+        self._directory(path)
+
+    def sync_directory(self, path: Path) -> None:
+        """See FileSystem."""
+        self._directory(path).fsync()
+
+    def _directory(self, path: Path) -> File:
+        directory = self._directories.get(path)
+        if directory is None or not directory.is_at(path):
+            opening = partial(_ReservedFile, path.resolve(), os.O_RDONLY | os.O_DIRECTORY, self._reserve)
+            directory = self._directories[path] = self._reserve.run(opening)
+        return directory
