@@ -12,9 +12,10 @@ codec; the header's crc32c is of the body as it stands, so it can be verified wi
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import dataclass, field
-from operator import lt
+from operator import attrgetter, lt
 from typing import TypeAlias, cast
 
 from google.protobuf.message import DecodeError
@@ -33,6 +34,10 @@ MIN_RECORD_BYTES = 2
 _CODECS = frozenset(batch_pb2.Codec.values())  # values() makes a new list each time
 # Below this size a compressor's frame costs more than it saves.
 _MIN_COMPRESSED_BYTES = 128
+
+# Protobuf's memory for an item of a repeated field (arrays grow by doubling), and for a record's headers.
+_ITEM_BYTES = 32
+_HEADERS_BYTES = 320
 
 Header: TypeAlias = tuple[str, bytes]
 
@@ -95,6 +100,45 @@ class BatchColumns:
     def records(self) -> list[Record]:
         """Return all records, in the order of their offsets."""
         return [self.record(position) for position in range(len(self))]
+
+
+class ParsedBatch:
+    """A batch of which only some records are needed: Python objects are made for those alone."""
+
+    __slots__ = ("body", "count", "first_timestamp_ms", "memory_bytes", "offset_deltas")
+
+    def __init__(
+        self, header: batch_pb2.BatchHeader, body: Buffer, *, max_batch_bytes: int = BATCH_BYTES_MAX
+    ) -> None:
+        """Parse a batch that check_batch has found in order. Raises BadBatch."""
+        unpacked = _unpack(header.codec, bytes(body), max_batch_bytes)
+        self.body = parsed = _parse(unpacked, header.count)
+        self.count, self.first_timestamp_ms = header.count, header.first_timestamp_ms
+        self.offset_deltas = _offset_deltas(parsed.offset_deltas, header)
+        items = self.count + len(parsed.keys) + len(parsed.timestamp_deltas)
+        self.memory_bytes = len(unpacked) + items * _ITEM_BYTES + len(parsed.headers) * _HEADERS_BYTES
+
+    def keys(self, first: int, last: int) -> Sequence[bytes | None] | None:
+        """Return the keys at these positions (half-open); None: no record has one. Raises BadBatch."""
+        body = self.body
+        return _part(body.keys, body.null_keys, first, last, "null_keys") if body.keys else None
+
+    def between(self, first_delta: int, end_delta: int) -> BatchColumns:
+        """Return the records whose offset deltas are in this half-open range. Raises BadBatch."""
+        body, deltas = self.body, self.offset_deltas
+        first, last = bisect_left(deltas, first_delta), bisect_left(deltas, end_delta)
+        headers: dict[int, tuple[Header, ...]] = {}
+        if body.headers:
+            low, high = (bisect_left(body.headers, at, key=attrgetter("position")) for at in (first, last))
+            headers = {at - first: each for at, each in _headers(body.headers[low:high], last).items()}
+        return BatchColumns(
+            values=_part(body.values, body.null_values, first, last, "null_values"),
+            keys=self.keys(first, last),
+            first_timestamp_ms=self.first_timestamp_ms,
+            timestamp_deltas=body.timestamp_deltas[first:last],
+            offset_deltas=deltas[first:last],
+            headers=headers,
+        )
 
 
 def encode_batch(
@@ -204,16 +248,9 @@ def decode_checked_batch(
     header: batch_pb2.BatchHeader, body: Buffer, *, max_batch_bytes: int = BATCH_BYTES_MAX
 ) -> BatchColumns:
     """Unpack a batch that check_batch has found in order. Raises BadBatch."""
-    columns = batch_pb2.BatchBody()
-    try:
-        columns.ParseFromString(_unpack(header.codec, bytes(body), max_batch_bytes))
-    except DecodeError as error:
-        raise BadBatch(f"body: not a BatchBody: {error}") from error
     count = header.count
+    columns = _parse(_unpack(header.codec, bytes(body), max_batch_bytes), count)
     values, keys, deltas, headers = columns.values, columns.keys, columns.timestamp_deltas, columns.headers
-    _check_column("values", len(values), count, may_be_absent=False)
-    _check_column("keys", len(keys), count)
-    _check_column("timestamp_deltas", len(deltas), count)
     return BatchColumns(
         values=_with_nulls(values, columns.null_values, "null_values"),
         keys=_with_nulls(keys, columns.null_keys, "null_keys") if keys else None,
@@ -298,6 +335,18 @@ def _unpack(codec: int, body: bytes, limit: int) -> bytes:
         raise BadBatch(f"body: {error}") from error
 
 
+def _parse(unpacked: bytes, count: int) -> batch_pb2.BatchBody:
+    columns = batch_pb2.BatchBody()
+    try:
+        columns.ParseFromString(unpacked)
+    except DecodeError as error:
+        raise BadBatch(f"body: not a BatchBody: {error}") from error
+    _check_column("values", len(columns.values), count, may_be_absent=False)
+    _check_column("keys", len(columns.keys), count)
+    _check_column("timestamp_deltas", len(columns.timestamp_deltas), count)
+    return columns
+
+
 def _check_known(header: batch_pb2.BatchHeader) -> None:
     if header.encoding != ENCODING_COLUMNS:
         raise BadBatch(f"encoding: expected {ENCODING_COLUMNS}, got {header.encoding}")
@@ -334,6 +383,18 @@ def _with_nulls(column: Sequence[bytes], nulls: Sequence[int], name: str) -> Seq
     return restored
 
 
+def _part(
+    column: Sequence[bytes], nulls: Sequence[int], first: int, last: int, name: str
+) -> Sequence[bytes | None]:
+    """Return a column from position `first` to before `last`, with its nulls."""
+    if not nulls:
+        return column[first:last]
+    if len(nulls) > len(column) or nulls[-1] >= len(column):
+        raise BadBatch(f"{name}: expected rising positions below {len(column)}")
+    inside = [each - first for each in nulls[bisect_left(nulls, first) : bisect_left(nulls, last)]]
+    return _with_nulls(column[first:last], inside, name)
+
+
 def _offset_deltas(deltas: Sequence[int], header: batch_pb2.BatchHeader) -> Sequence[int]:
     """Return each record's offset less that of the batch. Only a cleaned batch states them."""
     if header.span == header.count:
@@ -357,5 +418,5 @@ def _headers(headers: Sequence[batch_pb2.RecordHeaders], count: int) -> dict[int
 def _check_positions(positions: Sequence[int], count: int, name: str) -> None:
     positions = positions[:]  # a list: protobuf hands out single items slowly
     rises = all(map(lt, positions, positions[1:]))
-    if not rises or (positions and positions[-1] >= count):
+    if not rises or (positions and not 0 <= positions[0] <= positions[-1] < count):
         raise BadBatch(f"{name}: expected rising positions below {count}")

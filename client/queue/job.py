@@ -69,6 +69,7 @@ class AsyncJob(Surface, Generic[K, V]):
         self._jobs = jobs
         self._is_settled = False
         self._since_s = 0.0  # when the user got it, or extended it
+        self._memory_bytes = 0  # of its record as it was fetched
 
     def __repr__(self) -> str:
         record = self.record

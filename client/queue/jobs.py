@@ -28,6 +28,9 @@ log = logging.getLogger("quorumlog.client")
 pb = service_pb2
 
 WINDOW_MAX: Final = 1_000
+_READY_BYTES: Final = 16 << 20  # of jobs that wait for the user; one batch may come on top
+_HEADER_BYTES: Final = 150  # of memory for a header, without its text
+_FETCHES_MAX: Final = 4  # in flight: each may bring a batch of the largest size
 _STALE_S: Final = 1.0  # a job that has waited here for so long could have been another consumer's
 _KEEP_S: Final = 5.0  # then it is given back
 
@@ -52,6 +55,7 @@ class QueueJobs:
     """See the module, and Holdings.
 
     It asks for as many records as the user works on, and for more while the user has to wait for them.
+    Their contents are fetched only while there is buffer space.
     """
 
     def __init__(
@@ -72,6 +76,9 @@ class QueueJobs:
         self._stream = stream
         self._held: dict[_Key, _Held] = {}
         self._ready: deque[_AnyJob] = deque()
+        self._ready_bytes = 0
+        self._room = asyncio.Event()  # set when the user has made room in `_ready`
+        self._fetches = asyncio.Semaphore(_FETCHES_MAX)
         self.timeout_s = float("inf")  # see Jobs
         self._settled = 0  # since the window was changed
         self._asked = least  # the window that the leader knows
@@ -94,7 +101,7 @@ class QueueJobs:
                 await self._stream.say(pb.MemberMessage(want=pb.MemberWant(records=self._window)))
             held = self._held_of(self._ready[0]) if self._ready else None
             if held is not None and time.monotonic() - held.since_s > min(_STALE_S, self.timeout_s / 10):
-                await self.extend(self._ready)
+                await self._extend(self._not_taken)
 
     @property
     def is_prepared(self) -> bool:
@@ -107,6 +114,9 @@ class QueueJobs:
             self._set_window(self._least)
         while self._ready:
             job = self._ready.popleft()
+            self._ready_bytes -= job._memory_bytes
+            if self._ready_bytes < _READY_BYTES:
+                self._room.set()
             held = self._held_of(job)
             if held is None or held.is_taken or held.attempt != job.attempt:
                 continue  # it is another's by now, or was given again since
@@ -132,6 +142,7 @@ class QueueJobs:
         except asyncio.CancelledError:
             held.is_taken = False
             self._ready.appendleft(job)
+            self._ready_bytes += job._memory_bytes
             self._wake()
             raise
 
@@ -153,8 +164,8 @@ class QueueJobs:
     def settle_later(self, job: _AnyJob) -> None:
         """Have the leader told that a job is done."""
         self._take_from_user(job)
-        told = self.outcomes.add(job._place, job.record.offset)
-        told.add_done_callback(lambda _: self.forget(job))
+        key = job._place, job.record.offset  # the callback must not keep the job's contents in memory
+        self.outcomes.add(*key).add_done_callback(lambda _: self._held.pop(key, None))
 
     def time_out(self, job: _AnyJob) -> None:
         """See Jobs."""
@@ -167,7 +178,7 @@ class QueueJobs:
         """Ask for no more records, and give back those that the user does not have."""
         self._least = self._window = 0
         await self.prepare()
-        await self._return([key for key, held in self._held.items() if not held.is_taken])
+        await self._return(self._not_taken)
 
     def forget(self, job: _AnyJob) -> None:
         """The job is done, as everyone knows."""
@@ -175,7 +186,9 @@ class QueueJobs:
 
     async def extend(self, jobs: Iterable[_AnyJob]) -> None:
         """Begin the time of jobs again; if there is no stream now, the next one does."""
-        keys = [(job._place, job.record.offset) for job in jobs]
+        await self._extend([(job._place, job.record.offset) for job in jobs])
+
+    async def _extend(self, keys: Sequence[_Key]) -> None:
         for key in keys:
             if key in self._held:
                 self._held[key].since_s = time.monotonic()
@@ -230,11 +243,11 @@ class QueueJobs:
     async def beat(self) -> None:
         """See Holdings: one job that takes long holds up no others."""
         late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
-        late = [job for job in self._ready if (held := self._held_of(job)) and held.came_s < late_s]
-        if late:
+        late = [key for key in self._not_taken if self._held[key].came_s < late_s]
+        if late and self._ready:  # else the user waits for them
             self._set_window(min(self._window, len(self.with_user)))  # until the user comes for the next one
             await self.prepare()
-            await self._return([(job._place, job.record.offset) for job in late])
+            await self._return([key for key in late if key in self._held and not self._held[key].is_taken])
 
     def disconnected(self) -> None:
         """See Holdings."""
@@ -247,17 +260,23 @@ class QueueJobs:
     def stop(self) -> None:
         """See Holdings. What the user has done still counts."""
         self._ready.clear()
+        self._ready_bytes = 0
+        self._room.set()
 
     async def lose(self) -> None:
         """See Holdings."""
         self._held.clear()
-        self._ready.clear()
+        self.stop()
 
     def end(self) -> None:
         """See Holdings."""
         self.outcomes.end()
 
     # Internal.
+
+    @property
+    def _not_taken(self) -> list[_Key]:
+        return [key for key, held in self._held.items() if not held.is_taken]
 
     def _held_of(self, job: _AnyJob) -> _Held | None:
         return self._held.get((job._place, job.record.offset))
@@ -271,30 +290,63 @@ class QueueJobs:
 
     async def _fetch(self, place: JobPlace, given: service_pb2.JobRange, token: bytes) -> None:
         """Have the records of a range ready for the user."""
-        offsets = range(given.first, given.first + given.count)
-        keys = [(place, offset) for offset in offsets]
+        offset, end = given.first, given.first + given.count
         try:
-            records = await self._reader.read(given, token)
+            while offset < end:
+                if (place, offset) not in self._held:  # it was given back, or lost
+                    offset += 1
+                elif (following := self._read(place, given, offset)) is not None:
+                    offset = following
+                else:
+                    async with self._fetches:
+                        offset = await self._read_or_fetch(place, given, offset, token)
         except errors.MissingExtra:  # others may have it; the user hears of it with the next call
             self._least = self._window = 0
             await self.prepare()
-            await self._return(keys)
+            await self._return([(place, each) for each in range(offset, end)])
             raise
         except QuorumlogError as error:
             log.warning("%s/%d: jobs cannot be read: %s", given.topic, given.partition, error)
             if error.retriable or isinstance(error, errors.PermissionDenied):  # no fault of the jobs
-                await self._return(keys)
+                await self._return([(place, each) for each in range(offset, end)])
             else:
-                for offset in offsets:
-                    self._give_up(place, offset, Failed(given.attempt, None, str(error)[:200]))
-            return
-        found = {record.offset for record in records}
-        for offset in set(offsets) - found:  # deleted since the leader gave it out: there is nothing to do
-            self.outcomes.add(place, offset)
-            self._held.pop((place, offset), None)
+                for each in range(offset, end):
+                    self._give_up(place, each, Failed(given.attempt, None, str(error)[:200]))
+
+    async def _read_or_fetch(
+        self, place: JobPlace, given: service_pb2.JobRange, offset: int, token: bytes
+    ) -> int:
+        """Wait for buffer space, and read or fetch the batch at an offset. Return the offset to go on at."""
+        while self._ready_bytes >= _READY_BYTES:
+            self._room.clear()
+            await self._room.wait()
+        if (place, offset) not in self._held:
+            return offset
+        if (following := self._read(place, given, offset)) is not None:
+            return following
+        following = await self._reader.fetch(given, offset, token)
+        self._skip(place, range(offset, min(following, given.first + given.count)))
+        return following
+
+    def _read(self, place: JobPlace, given: service_pb2.JobRange, offset: int) -> int | None:
+        """Make one batch's jobs ready, and return the next offset; None: there is no room, or no batch."""
+        found = self._reader.read(given, offset) if self._ready_bytes < _READY_BYTES else None
+        if found is None:
+            return None
+        records, following = found
+        if len(records) < following - offset:
+            self._skip(place, set(range(offset, following)) - {record.offset for record in records})
         for record in records:
             self._add(place, given.attempt, record)
         self._wake()
+        return following
+
+    def _skip(self, place: JobPlace, offsets: Iterable[int]) -> None:
+        """Settle records that were deleted since the leader gave them out."""
+        for offset in offsets:
+            self.outcomes.add(place, offset)
+            self._held.pop((place, offset), None)
+            self._wake()
 
     def _add(self, place: JobPlace, attempt: int, record: Record) -> None:
         try:
@@ -305,7 +357,12 @@ class QueueJobs:
             )
             self._give_up(place, record.offset, Failed(attempt, None, str(error)[:200]))
             return
-        self._ready.append(AsyncJob(as_sent(read), attempt, place, self))
+        job = AsyncJob(as_sent(read), attempt, place, self)
+        job._memory_bytes = len(record.value or b"") + len(record.key or b"")
+        for name, value in record.headers:
+            job._memory_bytes += _HEADER_BYTES + len(name) + len(value)
+        self._ready.append(job)
+        self._ready_bytes += job._memory_bytes
 
     def _give_up(self, place: JobPlace, offset: int, failed: Failed) -> None:
         """Settle a record that the user does not."""

@@ -2,86 +2,93 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections import OrderedDict
-from collections.abc import Iterable
-from contextlib import suppress
-from typing import Final, NamedTuple
+from bisect import bisect_right
+from collections.abc import Iterator
+from typing import Final
 
-from quorumlog.client.base.errors import OffsetOutOfRange, QuorumlogError, Unavailable
+from quorumlog.client.base.errors import OffsetOutOfRange, Unavailable
 from quorumlog.client.base.records import Record, RecordBatch
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.cursor import check_arrived, unreadable
 from quorumlog.proto import service_pb2
-from quorumlog.proto.batch import BatchColumns, BatchError, decode_checked_batch
+from quorumlog.proto.batch import BatchError, ParsedBatch
 
 _FETCH_BYTES: Final = 64 * 1024  # a node gives whole batches, and what follows may be for others
-_KEPT_BYTES: Final = 16 << 20
+_KEPT_BYTES: Final = 24 << 20  # of memory; the response that is being read is kept whatever its size
+_KEPT_RESPONSES: Final = 256  # they are searched one by one
+_BATCH_BYTES: Final = 400  # of memory for a batch in a response, without its body
 
 pb = service_pb2
-_Key = tuple[str, int, int, int]  # topic, its id or 0, partition, base offset
 
 
-class _Kept(NamedTuple):
-    """A batch that was fetched."""
+class _Response:
+    """Consecutive batches of one partition. Only the batch that was read last is kept decompressed."""
 
-    base_offset: int
-    end: int
-    append_time_ms: int
-    columns: BatchColumns
-    size: int
+    def __init__(self, given: service_pb2.JobRange, response: service_pb2.FetchResponse, offset: int) -> None:
+        """`offset`: the one that was asked for; a gap may follow it."""
+        self.place = given.topic, given.topic_id, given.partition
+        self._batches = response.batches
+        self._ends = [each.base_offset + each.header.span for each in self._batches]
+        self.offsets = range(min(offset, self._batches[0].base_offset), max(offset + 1, self._ends[-1]))
+        self._stored_bytes = sum(each.header.body_size + _BATCH_BYTES for each in self._batches)
+        self._parsed: tuple[int, ParsedBatch] | None = None  # with its position
 
-    def records(self, given: service_pb2.JobRange, first: int, end: int) -> Iterable[Record]:
-        """Return the records from one offset to another."""
-        deltas = self.columns.offset_deltas
-        positions = (bisect_left(deltas, offset - self.base_offset) for offset in (first, end))
-        return RecordBatch(
-            given.topic, given.partition, self.base_offset, self.append_time_ms, self.columns, *positions
-        ).records()
+    @property
+    def memory_bytes(self) -> int:
+        """About how much memory it holds."""
+        return self._stored_bytes + (self._parsed[1].memory_bytes if self._parsed is not None else 0)
+
+    def read(self, first: int, end: int) -> tuple[list[Record], int]:
+        """Return one batch's records between two offsets, and the next offset. Raises QuorumlogError."""
+        position = bisect_right(self._ends, first)
+        if position == len(self._ends):
+            return [], first + 1
+        topic, _, partition = self.place
+        fetched = self._batches[position]
+        base = fetched.base_offset
+        if base >= end:
+            return [], end
+        try:
+            if self._parsed is None or self._parsed[0] != position:
+                self._parsed = None
+                check_arrived(topic, partition, fetched)
+                self._parsed = position, ParsedBatch(fetched.header, fetched.body)
+            columns = self._parsed[1].between(first - base, end - base)
+        except BatchError as error:
+            raise unreadable(topic, partition, fetched, error) from error
+        batch = RecordBatch(topic, partition, base, fetched.append_time_ms, columns, 0, len(columns))
+        return list(batch.records()), min(end, self._ends[position])
 
 
 class JobReader:
-    """See the module. Consumers share large batches, so the last ones are kept."""
+    """See the module. Consumers share large batches, so the last responses are kept."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._batches: OrderedDict[_Key, _Kept] = OrderedDict()  # those used last stand last
-        self._size = 0
+        self._responses: list[_Response] = []  # the one used last is first
+        self._memory_bytes = 0  # of them
 
-    async def read(self, given: service_pb2.JobRange, token: bytes) -> list[Record]:
-        """Return the records of a range, without those that were deleted. Raises QuorumlogError."""
-        records: list[Record] = []
-        offset, end = given.first, given.first + given.count
-        while offset < end:
-            kept: _Kept | int | None = self._find(given, offset)
-            if kept is None:
-                try:
-                    kept = await self._fetch(given, offset, token)
-                except OffsetOutOfRange as error:
-                    if error.earliest <= offset:
-                        raise
-                    offset = error.earliest
-                    continue
-            if isinstance(kept, int):
-                offset = kept
-                continue
-            records += kept.records(given, offset, end)
-            offset = max(offset + 1, kept.end)
-        return records
+    def read(self, given: service_pb2.JobRange, offset: int) -> tuple[list[Record], int] | None:
+        """Return a range's records in the batch at an offset, and the next offset; None: fetch() first.
 
-    def _find(self, given: service_pb2.JobRange, offset: int) -> _Kept | None:
-        for key in reversed(self._batches):
-            kept = self._batches[key]
-            if (
-                key[:3] == (given.topic, given.topic_id, given.partition)
-                and kept.base_offset <= offset < kept.end
-            ):
-                self._batches.move_to_end(key)
-                return kept
-        return None
+        Deleted records are left out. Raises QuorumlogError.
+        """
+        response = next(self._having(given, offset), None)
+        if response is None:
+            return None
+        self._responses.remove(response)
+        self._memory_bytes -= response.memory_bytes
+        found = response.read(
+            offset, given.first + given.count
+        )  # if it raises, the next attempt fetches again
+        self._keep(response)
+        return found
 
-    async def _fetch(self, given: service_pb2.JobRange, offset: int, token: bytes) -> _Kept | int:
-        """Fetch the batch with this record, and keep it with those that come along; or find a gap's end."""
+    async def fetch(self, given: service_pb2.JobRange, offset: int, token: bytes) -> int:
+        """Fetch the batch at an offset for read(); return that offset, or the end of the gap there.
+
+        Raises QuorumlogError.
+        """
         request = pb.FetchRequest(
             topic=given.topic,
             topic_id=given.topic_id,
@@ -91,36 +98,35 @@ class JobReader:
             consistency=pb.CONSISTENCY_SESSION,
             after=[token],
         )
-        response = await self._connection.call(request)
+        try:
+            response = await self._connection.call(request)
+        except OffsetOutOfRange as error:
+            if error.earliest <= offset:
+                raise
+            return error.earliest
         if not response.batches and response.next_offset > offset:
             return int(response.next_offset)
         if not response.batches:
             raise Unavailable(f"{given.topic}/{given.partition}: there is no record at {offset} yet")
-        first, *others = response.batches
-        found = self._keep(given, first)
-        for each in others:
-            with suppress(QuorumlogError):  # whoever needs it learns why
-                self._keep(given, each)
-        while self._size > _KEPT_BYTES and len(self._batches) > 1:
-            self._size -= self._batches.popitem(last=False)[1].size
-        return found
+        self._keep(_Response(given, response, offset))
+        return offset
 
-    def _keep(self, given: service_pb2.JobRange, fetched: service_pb2.FetchedBatch) -> _Kept:
-        columns = _unpacked(given, fetched)
-        end, size = fetched.base_offset + fetched.header.span, len(fetched.body)
-        kept = _Kept(fetched.base_offset, end, fetched.append_time_ms, columns, size)
-        key = given.topic, given.topic_id, given.partition, fetched.base_offset
-        if key not in self._batches:
-            self._size += size
-        self._batches[key] = kept
-        self._batches.move_to_end(key)
-        return kept
+    async def read_all(self, given: service_pb2.JobRange, token: bytes) -> list[Record]:
+        """Return the records of a range, without those that were deleted. Raises QuorumlogError."""
+        records: list[Record] = []
+        offset = given.first
+        while offset < given.first + given.count:
+            found, offset = self.read(given, offset) or ([], await self.fetch(given, offset, token))
+            records += found
+        return records
 
+    def _having(self, given: service_pb2.JobRange, offset: int) -> Iterator[_Response]:
+        place = given.topic, given.topic_id, given.partition
+        return (each for each in self._responses if each.place == place and offset in each.offsets)
 
-def _unpacked(given: service_pb2.JobRange, fetched: service_pb2.FetchedBatch) -> BatchColumns:
-    """Return a batch's columns. Raises DataDamaged, MissingExtra, UnreadableBatch."""
-    check_arrived(given.topic, given.partition, fetched)
-    try:
-        return decode_checked_batch(fetched.header, fetched.body)
-    except BatchError as error:
-        raise unreadable(given.topic, given.partition, fetched, error) from error
+    def _keep(self, response: _Response) -> None:
+        responses = self._responses
+        responses.insert(0, response)
+        self._memory_bytes += response.memory_bytes
+        while len(responses) > _KEPT_RESPONSES or (self._memory_bytes > _KEPT_BYTES and len(responses) > 1):
+            self._memory_bytes -= responses.pop().memory_bytes

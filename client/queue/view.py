@@ -52,7 +52,7 @@ class QueueView:
             if len(found) == count:
                 break
             place = pb.JobRange(topic=topic, partition=partition, first=queued.offset, count=1)
-            for record in await self._reader.read(place, answer.token):
+            for record in await self._reader.read_all(place, answer.token):
                 found.append(QueuedRecord(as_sent(record), queued.attempts, queued.member, queued.wait_ms))
         return found
 
@@ -72,7 +72,7 @@ class QueueView:
                 first=first,
                 count=each.high_watermark - first,
             )
-            for record in await self._reader.read(place, topic.token) if place.count else ():
+            for record in await self._reader.read_all(place, topic.token):
                 about = dict(record.headers)
                 if about.get(GROUP_HEADER, b"").decode() == self._group:
                     attempts = int(about.get(ATTEMPTS_HEADER, b"0"))

@@ -62,7 +62,7 @@ async def test_a_consumer_without_a_codec_leaves_the_jobs_to_others(
 ) -> None:
     async with log.queue("jobs", **GROUP) as queue:
         with monkeypatch.context() as patch:
-            patch.setattr(reading, "decode_checked_batch", _without_codec)
+            patch.setattr(reading, "ParsedBatch", _without_codec)
             for _ in range(2):
                 with pytest.raises(MissingExtra):
                     await queue.next_job()

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import Any
 
 import pytest
 
 from quorumlog.client import AsyncClient, ProducerRecord
-from quorumlog.client.base.records import Record
-from quorumlog.client.queue.reading import JobReader
+from quorumlog.client.queue.jobs import QueueJobs
+from quorumlog.client.queue.outcomes import JobPlace
 from quorumlog.node.cleaner import cleaner, planner
-from quorumlog.proto import service_pb2
 from tests.node.conftest import StartNode
 from tests.support.waiting import UNIT_S
 
@@ -29,16 +28,15 @@ async def client(start_node: StartNode, monkeypatch: pytest.MonkeyPatch) -> Asyn
 @pytest.fixture
 def no_gap_is_given(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Fail if a worker is given an offset without a record."""
-    read, incomplete = JobReader.read, []
+    skip, skipped = QueueJobs._skip, []
 
-    async def watched(self: JobReader, given: service_pb2.JobRange, token: bytes) -> list[Record]:
-        records = await read(self, given, token)
-        incomplete.extend([given] * (len(records) != given.count))
-        return records
+    def watched(self: QueueJobs, place: JobPlace, offsets: Iterable[int]) -> None:
+        skipped.extend(offsets)
+        skip(self, place, offsets)
 
-    monkeypatch.setattr(JobReader, "read", watched)
+    monkeypatch.setattr(QueueJobs, "_skip", watched)
     yield
-    assert not incomplete
+    assert not skipped
 
 
 async def drain(client: AsyncClient) -> list[Any]:

@@ -17,12 +17,14 @@ from quorumlog.proto.batch import (
     BadBatch,
     BadChecksum,
     BatchTooLarge,
+    ParsedBatch,
     Record,
     check_batch,
     check_batch_header,
     decode_batch,
     encode_batch,
     encode_values,
+    with_records,
 )
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB
@@ -222,3 +224,18 @@ def test_a_frame_that_goes_on_or_does_not_tell_its_size_is_refused() -> None:
         resealed(header, padded)
         with pytest.raises(BadBatch):
             decode_batch(header, padded)
+
+
+@pytest.mark.integration
+@given(st.lists(records, min_size=2, max_size=12), st.integers(-2, 14), st.integers(0, 14), st.booleans())
+def test_a_range_of_a_batch_has_the_records_at_those_offsets(
+    sent: list[Record], first: int, count: int, has_gaps: bool
+) -> None:
+    header, body = encode_batch(sent)
+    kept = range(0, len(sent), 1 + has_gaps)
+    if has_gaps:
+        header, body = with_records(header, body, kept)
+    found = ParsedBatch(header, body).between(first, first + count)
+    wanted = [each for each in kept if first <= each < first + count]
+    assert list(found.offset_deltas) == wanted
+    assert found.records() == [sent[each] for each in wanted]
