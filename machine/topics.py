@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass
 from functools import partial
+from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
 from quorumlog.machine.context import Context
@@ -186,6 +187,10 @@ class Topics(Part):
     def named(self, name: str) -> Topic | None:
         """Return the topic of that name, or None."""
         return self._by_name.get(name)
+
+    def created_after(self, topic_id: int) -> Iterator[Topic]:
+        """Yield the topics with a higher id, newest first."""
+        return takewhile(lambda topic: topic.topic_id > topic_id, reversed(self._by_id.values()))
 
     def by_name(self) -> list[Topic]:
         """Return all topics, ascending by name."""

@@ -70,8 +70,9 @@ class Assignments(Part):
     def _assign(
         self, request: entry_pb2.AssignPartitions, group: Group, context: Context
     ) -> PartitionsAssigned:
+        self._groups.add_topics(group, [moves.topic_id for moves in request.topics])
         for moves in request.topics:
-            ownership = self._groups.ownership(group, moves.topic_id)
+            ownership = group.topics[moves.topic_id]
             topic = self._topics.with_id(moves.topic_id)
             assert topic is not None, f"topic {moves.topic_id} was checked"
             offsets = moves.offsets or [0] * len(moves.partitions)
@@ -80,12 +81,9 @@ class Assignments(Part):
                 if ownership.offset(partition) is None:
                     begin = _first_offset(group, topic, partition, offset)
                     ownership.set_offset(partition, begin, context.time_ms)
+            firsts = dict(zip(reversed(moves.members), reversed(moves.partitions), strict=True))
             for member_id, count in Counter(moves.members).items():
-                first = next(
-                    partition
-                    for partition, owner in zip(moves.partitions, moves.members, strict=True)
-                    if owner == member_id
-                )
+                first = firsts[member_id]
                 group.tell(
                     context, "assigned", member_id, topic_id=topic.topic_id, partition=first, partitions=count
                 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -119,15 +119,17 @@ class Group:
         place = {name: int(value) for name, value in details.items()}
         self.events.append(Event(context.time_ms, context.stamp, kind, member_id, reason=shortened, **place))
 
-    def remove(self, member_id: int, context: Context) -> None:
-        """End a membership: its partitions go to those that wait for them, or to no one."""
+    def remove(self, member_ids: Collection[int], context: Context) -> None:
+        """End memberships: their partitions go to the members that wait for them, or to no one."""
         for ownership in self.topics.values():
             for partition, waiting in enumerate(ownership.pending):
-                if waiting == member_id:  # the owner keeps it until the next assignment
+                if waiting in member_ids:  # the owner keeps it until the next assignment
                     ownership.pending[partition] = 0
-            for partition in list(ownership.owned_by(member_id)):
-                ownership.release(partition, context.stamp)
-        del self.members[member_id]
+            for partition, owner in enumerate(ownership.owners):
+                if owner in member_ids:
+                    ownership.release(partition, context.stamp)
+        for member_id in member_ids:
+            del self.members[member_id]
         if not self.members:
             self.emptied_ms = context.time_ms
 

@@ -80,29 +80,35 @@ class Groups(Part):
             self._changed = {}
         return changed
 
-    def ownership(self, group: Group, topic_id: int) -> Ownership:
-        """Return a topic's partitions in a group. `why_no_room` has no objection, and the topic exists."""
-        topic = self._topics.with_id(topic_id)
-        assert topic is not None, f"topic {topic_id} was checked"
-        ownership = group.topics.get(topic_id)
-        if ownership is None:
-            group.topics[topic_id] = ownership = Ownership(len(topic.partitions))
-            # Ascending, as a snapshot has them: a loop must take the same way on every node.
-            group.topics = dict(sorted(group.topics.items()))
-        return ownership
+    def add_topics(self, group: Group, topic_ids: Iterable[int]) -> None:
+        """Have a group keep these topics. `why_no_room` has no objection, and the topics exist."""
+        added = {}
+        for topic_id in topic_ids:
+            if topic_id not in group.topics:
+                topic = self._topics.with_id(topic_id)
+                assert topic is not None, f"topic {topic_id} was checked"
+                added[topic_id] = Ownership(len(topic.partitions))
+        if added:  # ascending, as a snapshot has them: a loop must take the same way on every node
+            group.topics = dict(sorted((group.topics | added).items()))
 
-    def set_metadata(self, ownership: Ownership, partition: int, text: str) -> None:
-        """Keep what a commit says beside its offset, if there is room."""
-        ownership.metadata.pop(partition, None)
-        size = len(text.encode())
-        if size > FAIR_METADATA_BYTES:  # else all of them fit
-            texts = (
-                each for group in self for kept in group.topics.values() for each in kept.metadata.values()
-            )
-            if size + sum(map(len, texts)) > MAX_ALL_METADATA:
-                return
-        if text:
-            ownership.metadata[partition] = text
+    def set_metadata(self, changes: Iterable[tuple[Ownership, int, str]]) -> None:
+        """Keep what a commit says beside the offset of each partition, as far as there is room."""
+        total: int | None = None  # of all groups; counted at most once, when it is needed
+        for ownership, partition, text in changes:
+            before = ownership.metadata.pop(partition, "")
+            if total is not None:
+                total -= len(before)
+            size = len(text.encode())
+            if size > FAIR_METADATA_BYTES:  # else all of them fit
+                if total is None:
+                    kept = (each.metadata.values() for group in self for each in group.topics.values())
+                    total = sum(sum(map(len, texts)) for texts in kept)
+                if size + total > MAX_ALL_METADATA:
+                    continue
+            if text:
+                ownership.metadata[partition] = text
+                if total is not None:
+                    total += len(text)
 
     def why_no_room(self, group: Group, topic_ids: Iterable[int]) -> Refused | None:
         """Return why the group cannot keep these topics, too, or None."""
@@ -139,12 +145,14 @@ class Groups(Part):
 
     def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """See Part: an offset whose record is gone moves to the first one there is, or the group stops."""
-        topics = [topic for topic_id in topic_ids if (topic := self._topics.with_id(topic_id)) is not None]
+        topics = list(filter(None, map(self._topics.with_id, dict.fromkeys(topic_ids))))
+        order = {topic.topic_id: position for position, topic in enumerate(topics)}
         for group in self:
-            for topic in topics:
-                ownership = group.topics.get(topic.topic_id)
-                for number, each in enumerate(topic.partitions if ownership is not None else ()):
-                    offset = ownership.offset(number) if ownership is not None else None
+            for position in sorted(order[each] for each in order.keys() & group.topics.keys()):
+                topic = topics[position]
+                ownership = group.topics[topic.topic_id]
+                for number, each in enumerate(topic.partitions):
+                    offset = ownership.offset(number)
                     if offset is not None and offset < each.start_offset:
                         self._lift(group, topic.topic_id, number, each.start_offset, context)
 

@@ -93,9 +93,10 @@ class Memberships(Part):
         return group if unknown is None else unknown_member(group, unknown)
 
     def _leave(self, leaving: entry_pb2.LeaveGroup, group: Group, context: Context) -> MembersLeft:
-        for member_id in dict.fromkeys(leaving.member_ids):
-            label = group.members[member_id].label
-            group.remove(member_id, context)
+        labels = {member_id: group.members[member_id].label for member_id in leaving.member_ids}
+        if labels:
+            group.remove(labels, context)
+        for member_id, label in labels.items():
             group.tell(context, "left", member_id, reason=f"{label}: {leaving.reason}")
         group.regroup(context)
         self._groups.change(group)

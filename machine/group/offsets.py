@@ -8,7 +8,7 @@ from itertools import repeat
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from quorumlog.machine.context import Context
-from quorumlog.machine.group.group import Group
+from quorumlog.machine.group.group import MAX_EVENTS, Group
 from quorumlog.machine.group.groups import Groups
 from quorumlog.machine.part import Handler, Part, Parts, Place
 from quorumlog.machine.result import GroupSought, OffsetsCommitted, Refused
@@ -93,13 +93,15 @@ class GroupOffsets(Part):
         return self._groups.why_no_room(group, [each.topic_id for each in topics]) or group
 
     def _commit(self, commit: entry_pb2.CommitOffsets, group: Group, context: Context) -> OffsetsCommitted:
-        for step in _steps(commit.topics):
-            ownership = self._groups.ownership(group, step.topic_id)
+        steps = self._kept_steps(group, commit.topics)
+        for step in steps:
+            ownership = group.topics[step.topic_id]
             if not commit.keep:
                 ownership.set_offset(step.partition, self._readable(step), context.time_ms)
-                self._groups.set_metadata(ownership, step.partition, step.metadata)
             if commit.release and commit.member_id:
                 ownership.release(step.partition, context.stamp)
+        if not commit.keep:
+            self._groups.set_metadata((group.topics[s.topic_id], s.partition, s.metadata) for s in steps)
         group.has_committed = True
         if not group.members:
             group.emptied_ms = context.time_ms
@@ -107,8 +109,9 @@ class GroupOffsets(Part):
         return OffsetsCommitted()
 
     def _seek(self, seek: entry_pb2.SeekGroup, group: Group, context: Context) -> GroupSought:
-        for step in _steps(seek.topics):
-            ownership = self._groups.ownership(group, step.topic_id)
+        steps = self._kept_steps(group, seek.topics)
+        for step in steps:
+            ownership = group.topics[step.topic_id]
             ownership.set_offset(step.partition, self._readable(step), context.time_ms)
             was_stopped = ownership.stopped_at.pop(step.partition, None) is not None
             owner, waiting = ownership.owners[step.partition], ownership.pending[step.partition]
@@ -118,10 +121,11 @@ class GroupOffsets(Part):
                 ownership.pending[step.partition] = waiting
             elif was_stopped:
                 group.regroup(context)  # it can be given out again
+        for step in steps[-MAX_EVENTS:]:  # earlier events would be dropped at once
             group.tell(
                 context,
                 "sought",
-                owner,
+                group.topics[step.topic_id].owners[step.partition],
                 topic_id=step.topic_id,
                 partition=step.partition,
                 partitions=1,
@@ -130,6 +134,12 @@ class GroupOffsets(Part):
         group.emptied_ms = context.time_ms
         self._groups.change(group)
         return GroupSought(context.stamp)
+
+    def _kept_steps(self, group: Group, topics: _Offsets) -> list[_Step]:
+        """Return the offsets of a request, and have the group keep their topics."""
+        steps = list(_steps(topics))
+        self._groups.add_topics(group, dict.fromkeys(step.topic_id for step in steps))
+        return steps
 
     def _readable(self, step: _Step) -> int:
         """Return the offset, or the first one that can still be read."""
@@ -143,21 +153,21 @@ def _steps(topics: _Offsets) -> Iterator[_Step]:
     for each in topics:
         granted = each.granted_at or repeat(0)
         metadata = each.metadata or repeat("")
-        for partition, offset, granted_at, text in zip(
-            each.partitions, each.offsets, granted, metadata, strict=False
-        ):
-            yield _Step(each.topic_id, partition, offset, granted_at, text)
+        rows = zip(repeat(each.topic_id), each.partitions, each.offsets, granted, metadata, strict=False)
+        yield from map(tuple.__new__, repeat(_Step), rows)  # as _Step._make, without a Python call for each
 
 
 def _why_bad(topic: Topic, step: _Step) -> Refused | None:
     if step.partition >= len(topic.partitions):
         return unknown_partition(topic, step.partition)
-    place, end = f"{topic.name}/{step.partition}", topic.partitions[step.partition].next_offset
+    end = topic.partitions[step.partition].next_offset
     if len(step.metadata.encode()) > MAX_METADATA_BYTES:
-        return Refused(Reason.BAD_REQUEST, f"{place}: metadata: at most {MAX_METADATA_BYTES} bytes")
-    if step.offset > end:
-        return Refused(Reason.BAD_REQUEST, f"{place}: offset: at most {end}, got {step.offset}")
-    return None
+        problem = f"metadata: at most {MAX_METADATA_BYTES} bytes"
+    elif step.offset > end:
+        problem = f"offset: at most {end}, got {step.offset}"
+    else:
+        return None
+    return Refused(Reason.BAD_REQUEST, f"{topic.name}/{step.partition}: {problem}")
 
 
 def _why_not_owner(group: Group, member_id: int, topic: Topic, step: _Step) -> Refused | None:
