@@ -63,7 +63,7 @@ class FetchService:
                 message = await self._reader.message(selected, as_stored=request.as_stored)
                 if is_restricted_in(call.caller, place.topic):
                     plain = await self._reader.message(selected) if request.as_stored else message
-                    require_job_topics(call.caller, service_pb2.FetchResponse.FromString(plain).batches)
+                    await require_job_topics(call.caller, service_pb2.FetchResponse.FromString(plain).batches)
                 selected.count()
                 return _held_back(message, throttled_ms)
             self._check_running()

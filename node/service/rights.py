@@ -14,9 +14,10 @@ from quorumlog.machine.topics import Topic
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
+from quorumlog.node.service.batch_contents import BatchContents
 from quorumlog.node.service.call import Caller
+from quorumlog.node.service.slices import Slices
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.delays import PREFIX, TOPIC_HEADER
 from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR
 from quorumlog.proto.reason import Reason
@@ -54,16 +55,21 @@ def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | Non
                 caller.require(topic.name)
 
 
-def require_job_topics(
-    caller: Caller, batches: Iterable[service_pb2.TopicBatch | service_pb2.FetchedBatch]
+async def require_job_topics(
+    caller: Caller,
+    batches: Iterable[service_pb2.TopicBatch | service_pb2.FetchedBatch],
+    slices: Slices | None = None,
 ) -> None:
     """Raise Refusal unless the caller has the right to the topics that these delayed jobs were sent to.
 
     A queue does not know its topics before its first worker joins. Raises BatchError.
     """
+    slices = slices or Slices()
     for batch in batches:
-        for headers in decode_batch(batch.header, batch.body).headers.values():
-            for topic in (value.decode(errors="replace") for name, value in headers if name == TOPIC_HEADER):
+        contents = await BatchContents.of(batch.header, batch.body, slices)
+        async for _, name, value in contents.headers():
+            if name == TOPIC_HEADER:
+                topic = value.decode(errors="replace")
                 if not topic.startswith(PREFIX) and not caller.sees(topic):
                     with hiding_names("the topic of a delayed job"):
                         caller.require(topic)

@@ -19,6 +19,7 @@ from quorumlog.node.service.call import Call, deadline_of, parse
 from quorumlog.node.service.dead_bytes import dead_bytes
 from quorumlog.node.service.redaction import offsets_to_redact
 from quorumlog.node.service.rights import require_changeable, require_topic
+from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -29,6 +30,7 @@ from quorumlog.storage.archive.archived_topic import ArchivedTopic
 
 _T = TypeVar("_T")
 _AUDITED_OFFSETS = 1_000  # a key may have a million values
+_DESCRIBE_US = 15  # for a topic, without its partitions
 
 
 class TopicService:
@@ -208,12 +210,12 @@ class TopicService:
         """Describe all topics as this node has them."""
         request = parse(service_pb2.ListTopicsRequest, raw)
         await self._fresh(request, deadline_of(call, WAIT_S))
-        topics = [
-            self._describe(topic)
-            for topic in self._machine.topics.by_name()
-            if call.caller.sees(topic.name) and queue_id_of(topic) is None
-        ]
         applied_index = self._machine.applied_index
+        topics, slices = [], Slices()
+        for topic in self._machine.topics.by_name():  # one that is deleted meanwhile is still listed
+            if call.caller.sees(topic.name) and queue_id_of(topic) is None:
+                topics.append(self._describe(topic))
+                await slices.spend(_DESCRIBE_US + 2 * len(topic.partitions))
         return service_pb2.ListTopicsResponse(
             topics=topics, token=token_at(self._machine, applied_index), applied_index=applied_index
         ).SerializeToString()

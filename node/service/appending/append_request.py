@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.service.batch_contents import BatchContents
 from quorumlog.node.service.call import Call
 from quorumlog.node.service.rights import (
     is_restricted_in,
@@ -14,8 +16,9 @@ from quorumlog.node.service.rights import (
     require_job_topics,
     require_topic,
 )
+from quorumlog.node.service.slices import Slices
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
-from quorumlog.proto.batch import BatchTooLarge, check_batch_header, decode_batch
+from quorumlog.proto.batch import BatchTooLarge, check_batch_header
 from quorumlog.proto.protocol import TRACE_BYTES_MAX
 from quorumlog.proto.reason import Reason
 
@@ -24,8 +27,9 @@ _HEADER_BYTES_MAX: Final = 256
 # The overhead of a body's columns for each record: tags, sizes, a timestamp delta, and headers that the
 # sender adds if it makes spans.
 _RECORD_OVERHEAD_BYTES: Final = 64 + TRACE_BYTES_MAX
-_TRACE: Final = ("traceparent", "tracestate")
-# Of one command: they take room in its entry and time on the loop. Without them guards are merely stricter.
+_BATCH_US: Final = 15  # to check a batch without reading its records
+_HASH_US: Final = 2
+# Of one request: they take room in its entry and time on the loop. Without them guards are merely stricter.
 KEY_HASHES_MAX: Final = 8_192
 
 
@@ -37,33 +41,35 @@ class AppendRequest(NamedTuple):
     header: batch_pb2.BatchHeader
     body: bytes
     key_hashes: tuple[int, ...] = ()
+    key_id: int = 0  # of the encryption key that the hashes were made with
 
-    def write_to(self, append: entry_pb2.Append) -> None:
+    def write_to(self, append: entry_pb2.Append, raft_group: RaftGroup) -> None:
         """Fill in the entry's message: it is one of many thousands, and each further copy would cost 2 us."""
         append.topic_id = self.topic_id
         append.partition = self.partition
         append.batch.CopyFrom(self.header)
-        if self.key_hashes:
+        if self.key_hashes and self.key_id == raft_group.encryption.key_id:
             append.key_hashes.extend(self.key_hashes)
 
-    def operation(self) -> entry_pb2.Operation:
+    def operation(self, raft_group: RaftGroup) -> entry_pb2.Operation:
         """Return the operation, for a command with others."""
         operation = entry_pb2.Operation()
-        self.write_to(operation.append)
+        self.write_to(operation.append, raft_group)
         return operation
 
     @classmethod
-    def of(
+    async def of(
         cls,
         batch: service_pb2.TopicBatch,
         call: Call,
         raft_group: RaftGroup,
         limits: Limits,
-        records: int = 0,
+        slices: Slices,
+        records: int,
     ) -> AppendRequest:
         """Check a batch, and that its topic exists. Raises Refusal, BatchError, KeyMissing.
 
-        `records`: of the whole command, if it has other batches.
+        `slices`: of the request. `records`: its guarded_records().
         """
         require_topic(call.caller, raft_group.machine, batch.topic)
         require_changeable(call.caller, raft_group.machine, batch.topic)
@@ -72,14 +78,33 @@ class AppendRequest(NamedTuple):
         body = batch.body  # protobuf makes the bytes object here: ask once
         check_batch_header(header, body, max_batch_bytes=limits.batch_bytes)
         _check_sizes(header, limits.record_bytes)
+        await slices.spend(_BATCH_US)
         if is_restricted_in(call.caller, place.topic):
-            require_job_topics(call.caller, [batch])
-        if limit := place.topic.settings.max_record_bytes:
-            _check_records(header, body, limit)
+            await require_job_topics(call.caller, [batch], slices)
+        settings = place.topic.settings
+        limit = settings.max_record_bytes
+        may_be_too_large = limit and (header.codec != batch_pb2.CODEC_NONE or header.body_size > limit)
+        needs_hashes = settings.key_guards and max(records, header.count) <= KEY_HASHES_MAX
         hashes: tuple[int, ...] = ()
-        if place.topic.settings.key_guards and max(records, header.count) <= KEY_HASHES_MAX:
-            hashes = raft_group.encryption.hashes(decode_batch(header, body).keys or [None] * header.count)
-        return cls(place.topic.topic_id, place.number, header, body, hashes)
+        key_id = 0
+        if may_be_too_large or needs_hashes:
+            contents = await BatchContents.of(header, body, slices)
+            if may_be_too_large:
+                await contents.check_record_sizes(limit)
+            if needs_hashes:
+                await slices.spend(header.count * _HASH_US)
+                key_id = raft_group.encryption.key_id
+                keys = contents.batch.keys(0, header.count)
+                hashes = raft_group.encryption.hashes(keys or [None] * header.count)
+        return cls(place.topic.topic_id, place.number, header, body, hashes, key_id)
+
+
+def guarded_records(batches: Iterable[service_pb2.TopicBatch], raft_group: RaftGroup) -> int:
+    """Return how many records of a request go to topics with key guards."""
+    named = raft_group.machine.topics.named
+    return sum(
+        each.header.count for each in batches if (topic := named(each.topic)) and topic.settings.key_guards
+    )
 
 
 def _check_sizes(header: batch_pb2.BatchHeader, record_bytes: int) -> None:
@@ -92,14 +117,3 @@ def _check_sizes(header: batch_pb2.BatchHeader, record_bytes: int) -> None:
         raise BatchTooLarge(
             f"record: at most {record_bytes} bytes, but {header.count} take {header.body_size} bytes"
         )
-
-
-def _check_records(header: batch_pb2.BatchHeader, body: bytes, limit: int) -> None:
-    """Look at each record: a topic has its own limit. Raises BatchError."""
-    if header.codec == batch_pb2.CODEC_NONE and header.body_size <= limit:
-        return
-    for each in decode_batch(header, body).records():
-        size = len(each.value or b"") + len(each.key or b"")
-        size += sum(len(name.encode()) + len(content) for name, content in each.headers if name not in _TRACE)
-        if size > limit:
-            raise BatchTooLarge(f"record: at most {limit} bytes in this topic, got {size}")

@@ -19,9 +19,10 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.service.appending.append_request import AppendRequest
+from quorumlog.node.service.appending.append_request import AppendRequest, guarded_records
 from quorumlog.node.service.call import Call, parse
 from quorumlog.node.service.refusal_table import failure_for, refused_for
+from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import ASKING, WRITING, Throttle
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
@@ -36,6 +37,8 @@ if TYPE_CHECKING:
 # The sender splits a larger request: each batch costs a future and a result here.
 MAX_BATCHES = 4096
 _LOOK_S: Final = 0.5
+_RESULT_US: Final = 10
+_BATCH_ERRORS: Final = Refusal, RaftError, KeyMissing, ValueError  # ValueError: BatchError
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,9 +91,11 @@ class ProduceService:
             throttled_ms = await self._throttle.allow(call.owner, WRITING, request.ByteSize())
         timeout_s = min(left_s, self.timeout_s(request))
         if len(request.batches) != 1:
-            return await self.finish(self.begin(request, timeout_s, call, throttled_ms))
+            return await self.finish(await self.begin(request, timeout_s, call, throttled_ms))
         spans = None if self._tracer is None else self._tracer.produce(request)
-        proposing = self._consensus.propose(self._proposal(request.batches[0], call), timeout_s)
+        batch = request.batches[0]
+        append = await AppendRequest.of(batch, call, self._raft_group, self._limits, Slices(), 0)
+        proposing = self._consensus.propose(self._proposal(batch, append, call), timeout_s)
         committed = await (proposing if spans is None else spans.follow(0, proposing))
         response = service_pb2.ProduceResponse(correlation=request.correlation, throttled_ms=throttled_ms)
         self._write_result(committed, response)
@@ -113,20 +118,26 @@ class ProduceService:
         """Return how long the request may take."""
         return request.timeout_ms / 1000 if request.timeout_ms else self._limits.produce_timeout_s
 
-    def begin(
+    async def begin(
         self, request: service_pb2.ProduceRequest, timeout_s: float, call: Call, throttled_ms: int
     ) -> PendingProduce:
-        """Check the batches and propose them, in order. Raises Refusal for the whole request."""
+        """Check the batches, then propose them in order. Raises Refusal for the whole request.
+
+        Nothing is awaited between the proposals: a cancelled call has proposed no batch.
+        """
         count = len(request.batches)
         if not 1 <= count <= MAX_BATCHES:
             raise Refusal(Reason.BAD_REQUEST, f"batches: expected 1 to {MAX_BATCHES}, got {count}")
         outcomes: list[asyncio.Future[Committed] | Exception] = []
         leadership = Leadership(self._consensus)
         spans = None if self._tracer is None else self._tracer.produce(request)
-        for batch in request.batches:
+        for batch, append in await self._checked(request.batches, call):
+            if isinstance(append, Exception):
+                outcomes.append(append)
+                continue
             try:
-                outcomes.append(self._consensus.begin(self._proposal(batch, call), timeout_s))
-            except (Refusal, RaftError, KeyMissing, ValueError) as error:  # ValueError: BatchError
+                outcomes.append(self._consensus.begin(self._proposal(batch, append, call), timeout_s))
+            except _BATCH_ERRORS as error:
                 outcomes.append(error)
         return PendingProduce(request.correlation, timeout_s, leadership, outcomes, throttled_ms, spans)
 
@@ -136,8 +147,10 @@ class ProduceService:
             correlation=pending.correlation, throttled_ms=pending.throttled_ms
         )
         response.sync_policy = cast("entry_pb2.SyncPolicy", self._machine.sync_policy)
+        slices = Slices()
         try:
             for position, outcome in enumerate(pending.outcomes):
+                await slices.spend(_RESULT_US)
                 try:
                     if isinstance(outcome, Exception):
                         if rests_on_state(outcome):
@@ -152,18 +165,35 @@ class ProduceService:
             pending.cancel()
         return response.SerializeToString()
 
-    def _proposal(self, batch: service_pb2.TopicBatch, call: Call) -> Proposal:
-        request = AppendRequest.of(batch, call, self._raft_group, self._limits)
+    async def _checked(
+        self, batches: Sequence[service_pb2.TopicBatch], call: Call
+    ) -> list[tuple[service_pb2.TopicBatch, AppendRequest | Exception]]:
+        """Return each batch with its append, or with the reason to refuse it."""
+        checked: list[tuple[service_pb2.TopicBatch, AppendRequest | Exception]] = []
+        slices = Slices()
+        records = guarded_records(batches, self._raft_group) if len(batches) > 1 else 0
+        for batch in batches:
+            try:
+                append = await AppendRequest.of(batch, call, self._raft_group, self._limits, slices, records)
+                checked.append((batch, append))
+            except _BATCH_ERRORS as error:
+                checked.append((batch, error))
+        return checked
+
+    def _proposal(self, batch: service_pb2.TopicBatch, request: AppendRequest, call: Call) -> Proposal:
         if not batch.HasField("expected_end"):  # every log can have it
             entry = entry_pb2.EntryHeader()
             append = entry.commands.add().operations.add().append
-            request.write_to(append)
+            request.write_to(append, self._raft_group)
             body = self._raft_group.encryption.encrypt(append.batch, request.body)
             return Proposal(entry.SerializeToString(), (body,), owner=call.owner)
         end = entry_pb2.EndGuard(
             topic_id=request.topic_id, partition=request.partition, next_offset=batch.expected_end
         )
-        operations = [entry_pb2.Operation(guard=entry_pb2.Guard(end=end)), request.operation()]
+        operations = [
+            entry_pb2.Operation(guard=entry_pb2.Guard(end=end)),
+            request.operation(self._raft_group),
+        ]
         return proposal_of(self._raft_group, operations, (request.body,), owner=call.owner)
 
     def _write_result(self, committed: Committed, response: service_pb2.ProduceResponse) -> None:

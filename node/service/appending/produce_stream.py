@@ -136,7 +136,7 @@ class _Pipeline:
             throttled_ms = await self._service.room(self._call, len(raw))
             request = parse(service_pb2.ProduceRequest, raw)
             timeout_s = self._service.timeout_s(request)
-            pending = self._service.begin(request, timeout_s, self._call, throttled_ms)
+            pending = await self._service.begin(request, timeout_s, self._call, throttled_ms)
             waiting = _Waiting(pending, len(raw))
             self._window.add(waiting, 1)
             self._waiting.append(waiting)

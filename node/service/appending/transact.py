@@ -20,6 +20,7 @@ from quorumlog.node.service.group.keeper import group_of
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.node.service.queue.settler import Where
 from quorumlog.node.service.rights import hiding_names, require_topic
+from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import WRITING, Throttle
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
@@ -58,7 +59,8 @@ class TransactService:
         if self._throttle.is_active:
             await self._throttle.allow(call.owner, WRITING, request.ByteSize())
         records = sum(batch.header.count for batch in request.batches)
-        appends = [self._append(request, batch, call, records) for batch in request.batches]
+        slices = Slices()
+        appends = [await self._append(request, batch, call, slices, records) for batch in request.batches]
         guards = [self._guard(guard, call) for guard in request.guards]
         transaction = entry_pb2.Transaction(
             producer_id=request.producer_id,
@@ -70,7 +72,7 @@ class TransactService:
         operations = [
             *(entry_pb2.Operation(guard=guard) for guard in guards),
             entry_pb2.Operation(transaction=transaction),
-            *(append.operation() for append in appends),
+            *(append.operation(self._raft_group) for append in appends),
         ]
         if request.HasField("commit"):
             operations.append(self._commit(request.commit, call))
@@ -83,15 +85,20 @@ class TransactService:
         committed = await (proposing if spans is None else spans.follow(0, proposing))
         return self._response(committed, len(guards), len(appends)).SerializeToString()
 
-    def _append(
-        self, request: service_pb2.TransactRequest, batch: service_pb2.TopicBatch, call: Call, records: int
+    async def _append(
+        self,
+        request: service_pb2.TransactRequest,
+        batch: service_pb2.TopicBatch,
+        call: Call,
+        slices: Slices,
+        records: int,
     ) -> AppendRequest:
         header = batch.header
         if (header.producer_id, header.producer_epoch) != (request.producer_id, request.epoch):
             raise Refusal(Reason.BAD_REQUEST, "batches: each is of the producer that makes the transaction")
         if batch.HasField("expected_end"):
             raise Refusal(Reason.BAD_REQUEST, "batches: in a transaction a guard has the expected end")
-        return AppendRequest.of(batch, call, self._raft_group, self._limits, records)
+        return await AppendRequest.of(batch, call, self._raft_group, self._limits, slices, records)
 
     def _guard(self, guard: service_pb2.TransactGuard, call: Call) -> entry_pb2.Guard:
         call.caller.require(guard.topic)

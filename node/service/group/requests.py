@@ -72,16 +72,21 @@ def settings_of(
 
 def offsets_of(given: Iterable[service_pb2.GroupOffset]) -> list[entry_pb2.TopicOffsets]:
     """Return offsets as entries have them: topic by topic, column by column."""
-    topics: dict[int, entry_pb2.TopicOffsets] = {}
+    rows: dict[int, list[tuple[int, int, int, str]]] = {}
     for each in given:
-        offsets = topics.setdefault(each.topic_id, entry_pb2.TopicOffsets(topic_id=each.topic_id))
-        offsets.partitions.append(each.partition)
-        offsets.offsets.append(each.offset)
-        offsets.granted_at.append(each.granted_at)
-        offsets.metadata.append(each.metadata)
-    for offsets in topics.values():
-        if not any(offsets.metadata):
-            del offsets.metadata[:]
-        if not any(offsets.granted_at):
-            del offsets.granted_at[:]
-    return list(topics.values())
+        rows.setdefault(each.topic_id, []).append(
+            (each.partition, each.offset, each.granted_at, each.metadata)
+        )
+    topics = []
+    for topic_id, of_topic in rows.items():
+        partitions, offsets, granted_at, metadata = zip(*of_topic, strict=True)
+        topics.append(
+            entry_pb2.TopicOffsets(
+                topic_id=topic_id,
+                partitions=partitions,
+                offsets=offsets,
+                granted_at=granted_at if any(granted_at) else (),
+                metadata=metadata if any(metadata) else (),
+            )
+        )
+    return topics

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from functools import cache, partial
 from typing import Any, Final
 
 from quorumlog.machine.context import STAMP_BITS
 from quorumlog.machine.group.group import Group
-from quorumlog.machine.group.ownership import NO_ONE
-from quorumlog.machine.group.settled import Settled
+from quorumlog.machine.group.ownership import NO_ONE, Ownership
 from quorumlog.machine.topics import Topic
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import run_alone, run_together
@@ -19,6 +19,7 @@ from quorumlog.node.raft_group.session import raft_index_after, token_at
 from quorumlog.node.service.call import Call, Caller, deadline_of, parse
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
 from quorumlog.node.service.rights import hiding_names, require_queue_topics, sees_topic
+from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT, Method
@@ -27,6 +28,8 @@ from quorumlog.storage.errors import Damaged, NotHere
 
 _OFFSETS_MAX: Final = 10_000  # in a request
 _SEEK_ATTEMPTS: Final = 5  # one is repeated only if a commit or a rebalance overtakes it
+_OFFSET_US: Final = 3  # to look up the topic of an offset
+_DESCRIBE_US: Final = 10  # for a partition
 
 pb = service_pb2
 
@@ -48,7 +51,7 @@ class GroupService:
         async def operation(left_s: float) -> entry_pb2.Operation:
             wanted = entry_pb2.CreateGroup(name=request.group)
             group = await group_named(self._raft_group, wanted, call.caller, left_s)
-            topics = offsets_of(self._with_ids(request.offsets))
+            topics = offsets_of(await self._with_ids(request.offsets))
             commit = entry_pb2.CommitOffsets(group_id=group.group_id, topics=topics)
             return entry_pb2.Operation(commit_offsets=commit)
 
@@ -136,11 +139,13 @@ class GroupService:
             described = member.to_state()
             described.ClearField("uuid")  # who knows it can speak as this member
             response.members.append(described)
-        for topic, partition in self._partitions(group):
-            if not request.topics or topic.name in request.topics:
-                each = _described(group, topic, partition)
+        slices, most = Slices(), group.settings.max_attempts or MAX_ATTEMPTS
+        for topic, ownership, bounds in self._copied_topics(group, set(request.topics)):
+            for partition, (start, end) in enumerate(bounds):
+                each = response.partitions.add(topic=topic.name, partition=partition, start=start, end=end)
+                _describe_offset(each, ownership, most)
                 each.waiting_since_ms = self._appended_ms(topic, each)
-                response.partitions.append(each)
+                await slices.spend(_DESCRIBE_US)
         _hide_topics(response, call.caller)
         return response.SerializeToString()
 
@@ -149,8 +154,12 @@ class GroupService:
         request = parse(pb.ListGroupsRequest, raw)
         await self._fresh(request, call)
         response = pb.ListGroupsResponse(token=token_at(self._machine, self._machine.applied_index))
+        slices = Slices()
         for group in sorted(self._machine.groups, key=lambda each: each.name):
             if call.caller.sees_group(group.name):
+                await slices.spend(_DESCRIBE_US + group.partition_count)
+                if self._machine.groups.named(group.name) is not group:  # deleted meanwhile
+                    continue
                 topics = filter(None, map(self._machine.topics.with_id, group.topics))
                 response.groups.add(
                     name=group.name,
@@ -168,7 +177,7 @@ class GroupService:
 
         Only a commit writes metadata, and a seek cannot share a command, so they are proposed back to back.
         """
-        offsets, group = list(self._with_ids(request.offsets)), self._named(request.group)
+        offsets, group = await self._with_ids(request.offsets), self._named(request.group)
         mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
         seek = entry_pb2.SeekGroup(group_id=group.group_id, topics=offsets_of(offsets))
         commits = _marking(group, offsets, mark)
@@ -187,11 +196,16 @@ class GroupService:
         for topic in dict.fromkeys(topics):
             call.caller.require(topic)
 
-    def _with_ids(self, offsets: Iterable[service_pb2.GroupOffset]) -> Iterator[service_pb2.GroupOffset]:
+    async def _with_ids(
+        self, offsets: Sequence[service_pb2.GroupOffset]
+    ) -> Sequence[service_pb2.GroupOffset]:
+        slices, found = Slices(), []
         for each in offsets:
             place = self._raft_group.reader.place(each.topic, each.partition, each.topic_id)
             each.topic_id = place.topic.topic_id
-            yield each
+            found.append(each)
+            await slices.spend(_OFFSET_US)
+        return found
 
     def _named(self, name: str) -> Group:
         group = self._machine.groups.named(name)
@@ -202,7 +216,7 @@ class GroupService:
     def _appended_ms(self, topic: Topic, described: service_pb2.GroupPartition) -> int:
         """Return when the record was appended that comes next; 0: there is none, or it is damaged."""
         offset = max(described.offset, described.start)
-        if offset >= described.end:
+        if offset >= described.end or self._machine.topics.with_id(topic.topic_id) is None:
             return 0
         try:
             ((_, row), *_) = self._machine.views.rows(topic.topic_id, described.partition, offset, 0, 1)
@@ -228,12 +242,23 @@ class GroupService:
                 reason="" if event.kind == "joined" else event.reason,
             )
 
-    def _partitions(self, group: Group) -> Iterator[tuple[Topic, int]]:
-        """Yield what a group keeps, ascending by topic name."""
-        topics = [topic for topic in self._machine.topics.by_name() if topic.topic_id in group.topics]
-        for topic in topics:
-            for partition in range(len(group.topics[topic.topic_id])):
-                yield topic, partition
+    def _copied_topics(
+        self, group: Group, names: Collection[str]
+    ) -> Sequence[tuple[Topic, Ownership, Sequence[tuple[int, int]]]]:
+        """Return a group's topics by name, with copies of its offsets and of each partition's start and end.
+
+        `names`: only these; empty: all.
+        """
+        topics = filter(None, map(self._machine.topics.with_id, group.topics))
+        return [
+            (
+                topic,
+                group.topics[topic.topic_id].copy(),
+                [(p.start_offset, p.next_offset) for p in topic.partitions],
+            )
+            for topic in sorted(topics, key=lambda topic: topic.name)
+            if not names or topic.name in names
+        ]
 
     async def _fresh(
         self, request: service_pb2.DescribeGroupRequest | service_pb2.ListGroupsRequest, call: Call
@@ -287,35 +312,31 @@ def _marking(
     return [entry_pb2.Operation(commit_offsets=commit) for commit in commits]
 
 
-def _described(group: Group, topic: Topic, partition: int) -> service_pb2.GroupPartition:
-    ownership, bounds = group.topics[topic.topic_id], topic.partitions[partition]
-    settled = ownership.settled.get(partition) or Settled()
-    most = group.settings.max_attempts or MAX_ATTEMPTS
-    return pb.GroupPartition(
-        topic=topic.name,
-        partition=partition,
-        offset=ownership.offset(partition),
-        start=bounds.start_offset,
-        end=bounds.next_offset,
-        commit_ms=ownership.commit_ms[partition],
-        member_id=ownership.owners[partition],
-        granted_at=ownership.granted_at[partition],
-        metadata=ownership.metadata.get(partition, ""),
-        stopped_at=ownership.stopped_at.get(partition),
-        next_member_id=0 if ownership.pending[partition] == NO_ONE else ownership.pending[partition],
-        done=settled.done_count,
-        failed=len(settled.failed),
-        stuck=sum(failure.attempts >= most for failure in settled.failed.values()),
-    )
+def _describe_offset(described: service_pb2.GroupPartition, ownership: Ownership, max_attempts: int) -> None:
+    partition = described.partition
+    if (offset := ownership.offset(partition)) is not None:
+        described.offset = offset
+    described.commit_ms = ownership.commit_ms[partition]
+    described.member_id = ownership.owners[partition]
+    described.granted_at = ownership.granted_at[partition]
+    described.metadata = ownership.metadata.get(partition, "")
+    if partition in ownership.stopped_at:
+        described.stopped_at = ownership.stopped_at[partition]
+    if ownership.pending[partition] != NO_ONE:
+        described.next_member_id = ownership.pending[partition]
+    if settled := ownership.settled.get(partition):
+        described.done, described.failed = settled.done_count, len(settled.failed)
+        described.stuck = sum(failure.attempts >= max_attempts for failure in settled.failed.values())
 
 
 def _hide_topics(group: service_pb2.DescribeGroupResponse, caller: Caller) -> None:
     """Leave out the topics that the caller has no role for: a right to a group is none to its topics."""
     caller = caller.calling(Method.LIST_TOPICS)
     tables: tuple[Any, ...] = (group.partitions, group.given_up, group.events)
+    sees = cache(partial(sees_topic, caller))
     for rows in tables:
         for position in reversed(range(len(rows))):
-            if rows[position].topic and not sees_topic(caller, rows[position].topic):
+            if (topic := rows[position].topic) and not sees(topic):
                 del rows[position]
     for member in group.members:
         for names in (member.topics, member.globs):

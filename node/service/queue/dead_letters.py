@@ -5,6 +5,7 @@ The copy and the end of the record in its queue are one command: it is there exa
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from typing import Final
 
@@ -15,7 +16,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place
 from quorumlog.node.service.queue.settler import Where
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.batch import BatchError, Header, Record, decode_batch, encode_batch
+from quorumlog.proto.batch import BatchError, Header, ParsedBatch, Record, check_batch, encode_batch
 from quorumlog.proto.dead_letters import UNREAD_HEADER, dead_letter_headers
 from quorumlog.storage.errors import Damaged, NotAuthentic
 
@@ -29,6 +30,7 @@ class DeadLetters:
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
+        self._reading = asyncio.Lock()  # one batch per turn of the event loop: hundreds of jobs fail together
 
     async def bury(
         self, group: Group, where: Where, offset: int, attempts: int, reason: str, why: entry_pb2.GivenUp
@@ -47,7 +49,10 @@ class DeadLetters:
             attempts=attempts,
             reason=reason,
         )
-        append, body = _append(target, place.number, await self._read(place, offset, headers))
+        async with self._reading:
+            await asyncio.sleep(0)
+            record = await self._read(place, offset, headers)
+        append, body = _append(target, place.number, record)
         settle = where.settle_runs([(offset, offset + 1)])
         settle.require_open, settle.given_up, settle.reason = True, why, reason
         operations = [entry_pb2.Operation(append=append), entry_pb2.Operation(settle=settle)]
@@ -61,9 +66,10 @@ class DeadLetters:
         try:
             message = await reader.message(reader.select(place, offset, 1))
             for fetched in service_pb2.FetchResponse.FromString(message).batches:
-                columns = decode_batch(fetched.header, fetched.body, max_batch_bytes=MAX_BYTES)
-                if (delta := offset - fetched.base_offset) in columns.offset_deltas:
-                    record = columns.record(list(columns.offset_deltas).index(delta))
+                check_batch(fetched.header, fetched.body)
+                batch = ParsedBatch(fetched.header, fetched.body, max_batch_bytes=MAX_BYTES)
+                delta = offset - fetched.base_offset
+                for record in batch.between(delta, delta + 1).records():
                     return replace(record, headers=(*record.headers, *headers))
         except (Damaged, NotAuthentic, BatchError) as error:
             problem = str(error)[:200]

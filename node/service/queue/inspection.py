@@ -15,6 +15,7 @@ from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.call import Call, Caller, parse
 from quorumlog.node.service.queue.keeper import QueueKeeper
 from quorumlog.node.service.rights import sees_topic
+from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import Method
@@ -22,6 +23,8 @@ from quorumlog.proto.reason import Reason
 
 _RECORDS_MAX: Final = 1_000  # of each partition
 _WAIT_S: Final = 5.0
+_PARTITION_US: Final = 15  # to describe one
+_RECORD_US: Final = 4
 
 pb = service_pb2
 
@@ -49,7 +52,9 @@ class QueueInspection:
         call.caller.require_group(request.group)
 
         async def apply(_left_s: float) -> bytes:
-            return self._described(request, call.caller.calling(Method.LIST_TOPICS)).SerializeToString()
+            return (
+                await self._described(request, call.caller.calling(Method.LIST_TOPICS))
+            ).SerializeToString()
 
         return await self._router.submit(
             Write(Method.INSPECT_QUEUE, raw, call, call.time_left_s(_WAIT_S), apply)
@@ -73,7 +78,7 @@ class QueueInspection:
             in_hand += len(partition.in_hand)
         return QueueTotals(ready, delayed, in_hand)
 
-    def _described(
+    async def _described(
         self, request: service_pb2.InspectQueueRequest, caller: Caller
     ) -> service_pb2.InspectQueueResponse:
         group = self._machine.groups.named(request.group)
@@ -87,13 +92,17 @@ class QueueInspection:
         dispatcher, now_s = found
         response = pb.InspectQueueResponse(token=token_at(self._machine, self._machine.applied_index))
         most = min(request.max_records or _RECORDS_MAX, _RECORDS_MAX)
-        for topic in self._machine.topics.by_name():
-            for number in range(len(topic.partitions)):
+        slices = Slices()
+        topics = filter(None, map(self._machine.topics.with_id, group.topics))
+        for topic in sorted(topics, key=lambda topic: topic.name):
+            for number in range(len(topic.partitions)) if sees_topic(caller, topic.name) else ():
+                if self._keeper.dispatcher(group.group_id) is None:
+                    raise Refusal(Reason.NO_LEADER, "the leader or the queue has changed: ask again")
                 partition = dispatcher.partitions.get((topic.topic_id, number))
-                if partition is not None and sees_topic(caller, topic.name):
-                    response.partitions.append(
-                        _partition_of(dispatcher, topic, number, partition, now_s, most)
-                    )
+                if partition is not None:
+                    described = _partition_of(dispatcher, topic, number, partition, now_s, most)
+                    response.partitions.append(described)
+                    await slices.spend(_PARTITION_US + _RECORD_US * len(described.records))
         return response
 
 

@@ -1,0 +1,68 @@
+"""BatchContents: reads the records of a batch in slices. A batch may have millions of records or headers."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from operator import add
+from typing import Final
+
+from quorumlog.node.service.slices import Slices
+from quorumlog.proto import batch_pb2
+from quorumlog.proto.batch import BadBatch, BatchTooLarge, ParsedBatch
+
+_TRACE: Final = ("traceparent", "tracestate")  # these headers do not count as a record's own
+_RECORDS_PER_STEP: Final = 4_096
+_RECORDS_PER_US: Final = 8
+_BYTES_PER_US: Final = 1_000
+_HEADER_US: Final = 2
+
+
+class BatchContents:
+    """One parsed batch. All methods raise BatchError."""
+
+    def __init__(self, batch: ParsedBatch, slices: Slices) -> None:
+        self.batch = batch
+        self._slices = slices
+
+    @classmethod
+    async def of(cls, header: batch_pb2.BatchHeader, body: bytes, slices: Slices) -> BatchContents:
+        """Parse a batch whose header and checksum were checked."""
+        batch = ParsedBatch(header, body)
+        await slices.spend(batch.memory_bytes // _BYTES_PER_US)
+        return cls(batch, slices)
+
+    async def headers(self) -> AsyncIterator[tuple[int, str, bytes]]:
+        """Yield the record's position, the name and the value of every header."""
+        previous = -1
+        for each in self.batch.body.headers:
+            position, names, values = each.position, each.names, each.values
+            if not previous < position < self.batch.count or len(names) != len(values):
+                raise BadBatch(
+                    f"headers of record {position}: expected rising positions and a value per name"
+                )
+            previous = position
+            await self._slices.spend(_HEADER_US)
+            for name, value in zip(names, values, strict=True):
+                yield position, name, value
+                await self._slices.spend(_HEADER_US)
+
+    async def check_record_sizes(self, limit: int) -> None:
+        """Raise BatchTooLarge if a record is above the topic's limit."""
+        values, keys = self.batch.body.values, self.batch.body.keys
+        for first in range(0, len(values), _RECORDS_PER_STEP):
+            step = slice(first, first + _RECORDS_PER_STEP)
+            sizes = list(map(len, values[step]))
+            _check_size(max(map(add, sizes, map(len, keys[step])) if keys else sizes), limit)
+            await self._slices.spend(len(sizes) // _RECORDS_PER_US)
+        current, size = -1, 0
+        async for position, name, value in self.headers():
+            if position != current:
+                current, size = position, len(values[position]) + (len(keys[position]) if keys else 0)
+            if name not in _TRACE:
+                size += len(name.encode()) + len(value)
+                _check_size(size, limit)
+
+
+def _check_size(size: int, limit: int) -> None:
+    if size > limit:
+        raise BatchTooLarge(f"record: at most {limit} bytes in this topic, got {size}")
