@@ -10,6 +10,7 @@ and the group is looked at again.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Final
 
 from quorumlog.machine.group.group import Group
@@ -29,6 +30,7 @@ GATHER_S: Final = 0.2
 GATHER_S_MAX: Final = 2.0
 GIVE_BACK_S: Final = 60.0
 MOVES_MAX: Final = 4_096  # in one entry
+_TOPICS_MAX: Final = 512  # in one entry: applying a topic costs as much as ten moves
 _RETRY_S: Final = 1.0  # for what was proposed and did not come
 _FULL_S: Final = 60.0  # for what has no room
 
@@ -48,7 +50,7 @@ class Coordinator:
         self._topics = topics
         self._offset_at = offset_at
         self._leases: dict[int, float] = {}  # member id -> when it ends
-        self._looks: dict[int, float] = {}  # group id -> when to look at it next
+        self._looks: dict[int, float] = {}  # group id -> when to look at it next; idle groups are absent
         self._epochs: dict[int, tuple[int, float]] = {}  # group id -> epoch, and since when it is known
         self._unsettled: dict[int, float] = {}  # group id -> since when its assignment is not as it should be
         self._readers = readers
@@ -65,7 +67,8 @@ class Coordinator:
         for group in self._groups:
             for member in group.members.values():
                 self._leases[member.member_id] = now_s + member.lease_ms / 1000
-            self._looks[group.group_id] = now_s
+            if group.members:
+                self._looks[group.group_id] = now_s
 
     def heard(self, member: Member, now_s: float) -> None:
         """Note that a member is alive."""
@@ -105,9 +108,8 @@ class Coordinator:
             self._looks[group_id] = now_s
 
     def topics_changed(self, now_s: float) -> None:
-        """Note that topics came or went."""
-        self._readers.topics_changed()
-        self._looks = dict.fromkeys(self._looks, now_s)
+        """Note that topics came or went: an assignment that had no room may have some now."""
+        self._looks.update(dict.fromkeys(self._unsettled, now_s))
 
     @property
     def next_s(self) -> float:
@@ -127,8 +129,10 @@ class Coordinator:
         self._looks[group_id] = now_s + _RETRY_S  # also if this fails
         operation = self._leaving(group, now_s) or self._taking(group, now_s) or self._taking_over(group)
         operation = operation or self._assignment(group, now_s)
-        if operation is None:
+        if operation is None and group.members:
             self._looks[group_id] = self._next_look(group)
+        elif operation is None:
+            del self._looks[group_id]
         return operation
 
     def refused(self, group_id: int, now_s: float) -> None:
@@ -205,7 +209,7 @@ class Coordinator:
         by_topic: dict[int, list[tuple[int, int]]] = {}
         for (topic_id, partition), member_id in sorted(moves.items())[:MOVES_MAX]:
             by_topic.setdefault(topic_id, []).append((partition, member_id))
-        for topic_id, places in by_topic.items():
+        for topic_id, places in islice(by_topic.items(), _TOPICS_MAX):
             assignment.topics.add(
                 topic_id=topic_id,
                 partitions=[partition for partition, _ in places],

@@ -1,27 +1,33 @@
 """Dispatcher: gives the records of one queue to its members.
 
     want(), held(), give_back(), extend()   <- members     hand_out() -> jobs for members
-    settled(), changed()                    <- the log     overdue()  -> records to be settled as failed
+    appended(), settled(), changed()        <- the log     overdue()  -> records to be settled as failed
 
 What is in hand is known here alone, so it costs no entry. A new leader asks the members: until all have said
 what they have, at most HELLO_S, it gives out nothing. So a record comes twice only if its member was gone, or
 came back later than that.
+
+The cost follows the work: only active partitions are examined. A partition is active while it has records in
+flight, waiting for a retry or delayed, and from an append or a settle until the next hand_out().
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from typing import Final, NamedTuple
 
 from quorumlog.machine.group.group import Group
+from quorumlog.machine.group.ownership import Ownership
 from quorumlog.machine.topics import Topics
 from quorumlog.node.coordinator.assignors import Place
+from quorumlog.node.coordinator.backlog import Backlog
 from quorumlog.node.coordinator.breaker import Breaker
 from quorumlog.node.coordinator.queue_partition import QueuePartition, Range
 from quorumlog.node.coordinator.readers import Readers
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.delays import PREFIX, READY
+from quorumlog.proto.delays import PREFIX, READY, topic_of
 from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS
 
 HELLO_S: Final = 3.0
@@ -46,12 +52,15 @@ class Dispatcher:
         self._topics = topics
         self._readers = readers
         self._partitions: dict[Place, QueuePartition] = {}
+        self._active: dict[Place, QueuePartition] = {}  # see the module
+        self._backlog = Backlog()
+        self._seen: dict[int, bytes] = {}  # topic id -> its offsets and grants at the last changed()
+        self.topic_ids = frozenset[int]()  # the topics for which appended() must be called
         self._loads = Counter[int]()  # records in hand, by member
         self._wants: dict[int, int] = {}  # connected member's id -> how many records it can have in hand
         self._silent = set(group.members)  # members that have not said what they have
         self._begins_s = now_s + HELLO_S
-        self._read: dict[int, set[int]] = {}  # member id -> ids of its topics
-        self._served: dict[int, float] = {}  # topic id -> records given out, by its weight
+        self._read: dict[int, frozenset[int]] = {}  # member id -> ids of its topics
         self._budget = _Budget(now_s)
         self.breaker = Breaker()
         self._pause: tuple[int, str] = 0, ""  # as the settings say
@@ -78,18 +87,19 @@ class Dispatcher:
             if partition is None or partition.granted_at != job.granted_at or not is_read:
                 yield job
                 continue
+            self._active[job.place] = partition
             offsets = range(job.records.first, job.records.first + job.records.count)
             brought.setdefault(job.place, set()).update(offsets)
             for lost in partition.held(member_id, job.records, self._end(job.place), self._until_s(now_s)):
                 yield job._replace(records=lost)
-        for place, partition in self._partitions.items():  # these were on their way when its stream broke
+        for place, partition in self._active.items():  # these were on their way when its stream broke
             known = [offset for offset, held in partition.in_hand.items() if held.member_id == member_id]
             partition.give_back(member_id, set(known) - brought.get(place, set()))
 
     def release(self, member_id: int) -> None:
         """Take back all that a member has: it leaves in order, and nothing of it has failed."""
         self._wants.pop(member_id, None)
-        for partition in self._partitions.values():
+        for partition in self._active.values():
             held = [offset for offset, each in partition.in_hand.items() if each.member_id == member_id]
             partition.give_back(member_id, held)
 
@@ -115,71 +125,100 @@ class Dispatcher:
 
     def changed(self, now_s: float) -> Iterable[Job]:
         """Follow the group's members, settings and seeks. Return what members have lost by a seek."""
-        group, lost = self.group, []
+        group, lost = self.group, list[Job]()
         self._silent &= group.members.keys()
         self._wants = {member: count for member, count in self._wants.items() if member in group.members}
         for topic_id, ownership in group.topics.items():
-            for number in range(len(ownership)):
-                place, known = (topic_id, number), self._partitions.get((topic_id, number))
-                if ownership.offset(number) is None or (
-                    known is not None and known.granted_at == ownership.granted_at[number]
-                ):
-                    continue
-                if known is not None:
-                    lost += [
-                        Job(held.member_id, place, known.granted_at, Range(offset, 1, held.attempt))
-                        for offset, held in known.in_hand.items()
-                    ]
-                    known.close()
-                self._partitions[place] = QueuePartition(ownership, number, self._loads, now_s)
-        for place in [place for place in self._partitions if place[0] not in group.topics]:
-            self._partitions.pop(place).close()
-        for partition in self._partitions.values():
-            partition.drop_deleted()
-        self.topics_changed()
+            state = ownership.offsets.tobytes() + ownership.granted_at.tobytes()
+            if self._seen.get(topic_id) != state:
+                self._seen[topic_id] = state
+                lost += self._follow_topic(topic_id, ownership, now_s)
+        if len(self._seen) > len(group.topics):
+            self._seen = {topic_id: self._seen[topic_id] for topic_id in group.topics}
+            for place in [place for place in self._partitions if place[0] not in group.topics]:
+                self._partitions.pop(place).close()
+                self._active.pop(place, None)
+                self._backlog.count(place, 0)
+        self._follow_subscriptions()
         self._follow_pause(now_s)
         return lost
 
-    def topics_changed(self) -> None:
-        """Topics came or went, or other members read them. Take back what a member no longer reads."""
-        self._read = {}
-        for topic_id, members in self._readers.of(self.group).items():
+    def appended(self, place: Place) -> None:
+        """Note that a partition may have new records."""
+        if place in self._partitions:
+            self._active[place] = self._partitions[place]
+
+    def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
+        """Follow what is done, and what has failed."""
+        place = settle.topic_id, settle.partition
+        partition = self._partitions.get(place)
+        if partition is not None and partition.granted_at == settle.granted_at:
+            self._active[place] = partition
+            partition.settled(settle, now_s)
+            self.breaker.settled(settle, now_s)
+
+    def _follow_topic(self, topic_id: int, ownership: Ownership, now_s: float) -> Iterator[Job]:
+        """Follow new partitions, seeks and retention. Yield what members have lost by a seek."""
+        for number in range(len(ownership)):
+            place, offset = (topic_id, number), ownership.offset(number)
+            known = self._partitions.get(place)
+            if offset is None:
+                continue
+            if known is not None and known.granted_at == ownership.granted_at[number]:
+                known.drop_deleted()
+            else:
+                if known is not None:
+                    for each, held in known.in_hand.items():
+                        yield Job(held.member_id, place, known.granted_at, Range(each, 1, held.attempt))
+                    known.close()
+                    self._active.pop(place, None)
+                    self._backlog.count(place, 0)
+                self._partitions[place] = QueuePartition(ownership, number, self._loads, now_s)
+            if offset < self._end(place):
+                self.appended(place)
+
+    def _follow_subscriptions(self) -> None:
+        """Take back what a member no longer reads, and find the records of topics that no one read before."""
+        readers, read = self._readers.of(self.group), dict[int, list[int]]()
+        for topic_id, members in readers.items():
             for member_id in members:
-                self._read.setdefault(member_id, set()).add(topic_id)
-        for (topic_id, _), partition in self._partitions.items():
+                read.setdefault(member_id, []).append(topic_id)
+        self._read = {member_id: frozenset(topic_ids) for member_id, topic_ids in read.items()}
+        for (topic_id, _), partition in self._active.items():
             for offset, held in list(partition.in_hand.items()):
                 if held.member_id in self.group.members and topic_id not in self._read.get(
                     held.member_id, ()
                 ):
                     partition.give_back(held.member_id, [offset])
-
-    def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Follow what is done, and what has failed."""
-        partition = self._partitions.get((settle.topic_id, settle.partition))
-        if partition is not None and partition.granted_at == settle.granted_at:
-            partition.settled(settle, now_s)
-            self.breaker.settled(settle, now_s)
+        lanes = self._topics.named(topic_of(self.group.group_id))
+        before, self.topic_ids = self.topic_ids, frozenset([*readers, *([lanes.topic_id] if lanes else [])])
+        for topic in filter(None, map(self._topics.with_id, sorted(self.topic_ids - before))):
+            offsets = self.group.topics[topic.topic_id].offsets if topic.topic_id in self.group.topics else ()
+            for number, (stored, each) in enumerate(zip(offsets, topic.partitions, strict=False)):
+                if stored <= each.next_offset:  # the column has the offset plus one
+                    self.appended((topic.topic_id, number))
 
     # What comes of it.
 
     def hand_out(self, now_s: float) -> Iterator[Job]:
         """Yield what members get now."""
+        self._count_ready(now_s)
         if self.is_asking(now_s) or now_s < self._paused_until_s:
             return
         in_hand = self._loads
         hungry = [member for member, wanted in self._wants.items() if wanted > in_hand[member]]
         if not hungry:
             return
-        ready = self._ready(now_s)
+        self._backlog.begin_round()
         total = sum(in_hand.values())
         most = self._budget.most(self.group.settings, total, now_s)
         if self.breaker.is_trying(self.group.settings):
             most = min(most, 1 - total)
-        while ready and hungry and most > 0:
-            share = max(1, sum(ready.values()) // len(hungry))
+        while self._backlog.total and hungry and most > 0:
+            share = max(1, self._backlog.total // len(hungry))
             for member_id in list(hungry):
                 wanted = min(self._wants[member_id] - in_hand[member_id], share, most)
-                job = self._next(member_id, wanted, ready, now_s) if wanted > 0 else None
+                job = self._next(member_id, wanted, now_s) if wanted > 0 else None
                 if job is None:
                     hungry.remove(member_id)
                     continue
@@ -189,14 +228,14 @@ class Dispatcher:
 
     def overdue(self, now_s: float) -> Iterator[Job]:
         """Yield the records that have killed their member, or timed out. They are to be settled."""
-        for place, partition in self._partitions.items():
+        for place, partition in self._active.items():
             for offset in partition.overdue(self.group.members.keys(), self._wants.keys(), now_s):
                 attempt = partition.attempt(offset)
                 yield self.take_over(place, Range(offset, 1, attempt), now_s)
 
     def take_over(self, place: Place, records: Range, now_s: float) -> Job:
         """Have the leader settle some records. If it fails, they are overdue soon."""
-        partition = self._partitions[place]
+        partition = self._active[place] = self._partitions[place]
         partition.take(0, records, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
 
@@ -210,7 +249,20 @@ class Dispatcher:
         blocked_s = max(begins_s, self._paused_until_s, self._budget.next_s)
         if blocked_s > now_s:
             return blocked_s
-        return min((partition.next_s for partition in self._partitions.values()), default=float("inf"))
+        return min((partition.next_s for partition in self._active.values()), default=float("inf"))
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing happens until a member or the log says something."""
+        if self._active or (self._wants and self._backlog.total):
+            return False
+        settings = self.group.settings
+        return not settings.max_age_ms and settings.paused_for_ms in (0, FOR_EVER_MS)
+
+    def make_up(self, now_ms: int, now_s: float) -> None:
+        """See QueuePartition."""
+        for partition in self._active.values():
+            partition.make_up(now_ms, now_s)
 
     def is_pause_over(self, now_s: float) -> bool:
         """Has a pause ended that the settings still name? The breaker lifts its own."""
@@ -228,48 +280,42 @@ class Dispatcher:
         topic = self._topics.with_id(place[0])
         return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
 
+    def has_open_records(self, place: Place) -> bool:
+        """Whether a partition has records that are not done."""
+        return (self.group.topics[place[0]].offset(place[1]) or 0) < self._end(place)
+
     def _end(self, place: Place) -> int:
         topic = self._topics.with_id(place[0])
         return topic.partitions[place[1]].next_offset if topic is not None else 0
 
-    def _next(self, member_id: int, most: int, ready: dict[Place, int], now_s: float) -> Job | None:
+    def _next(self, member_id: int, most: int, now_s: float) -> Job | None:
         """Return records for a member, of the topic that had less than its share."""
-        topics = self._read.get(member_id, set())
-        places = [place for place in ready if place[0] in topics]
-        places.sort(key=lambda place: (self._served.get(place[0], 0.0), -ready[place]))
-        for place in places:
-            partition, topic = self._partitions[place], self._topics.with_id(place[0])
-            assert topic is not None, f"topic {place[0]} is in group {self.group.name}"
-            isolated = partition.has_isolated and not any(
-                member_id in each.isolating for each in self._partitions.values()
-            )
-            records = partition.give(
-                member_id, most, self._end(place), self._until_s(now_s), isolated=isolated
-            )
-            if records is not None:
-                ready[place] -= records.count
-                if ready[place] <= 0:
-                    del ready[place]
-                weight = self.group.settings.weights[topic.name] if topic.name in self._weights else 1
-                self._served[place[0]] = self._served.get(place[0], 0.0) + records.count / max(1, weight)
-                return Job(member_id, place, partition.granted_at, records)
+        with closing(self._backlog.in_turn(self._read.get(member_id, frozenset()))) as places:
+            for place in places:
+                partition = self._active[place] = self._partitions[place]
+                topic, end = self._topics.with_id(place[0]), self._end(place)
+                assert topic is not None, f"topic {place[0]} is in group {self.group.name}"
+                isolated = partition.has_isolated and not any(
+                    member_id in each.isolating for each in self._active.values()
+                )
+                records = partition.give(member_id, most, end, self._until_s(now_s), isolated=isolated)
+                self._backlog.count(place, partition.ready(end, now_s))
+                if records is not None:
+                    weight = self.group.settings.weights.get(topic.name, 1)
+                    self._backlog.serve(place[0], records.count / max(1, weight))
+                    return Job(member_id, place, partition.granted_at, records)
         return None
 
-    @property
-    def _weights(self) -> Iterable[str]:
-        return self.group.settings.weights.keys()
-
-    def _ready(self, now_s: float) -> dict[Place, int]:
-        """Return how many records can be given out, of each partition that has any."""
-        ready = {}
-        for place, partition in self._partitions.items():
-            count = partition.ready(self._end(place), now_s) if self.is_source(place) else 0
-            if count:
-                ready[place] = count
-        # A topic that had nothing for a while has no claim to more than its share from now on.
-        least = min((self._served.get(topic_id, 0.0) for topic_id, _ in ready), default=0.0)
-        self._served = {topic_id: max(0.0, self._served.get(topic_id, 0.0) - least) for topic_id, _ in ready}
-        return ready
+    def _count_ready(self, now_s: float) -> None:
+        """Update the backlog from the active partitions, and find those that are no longer active."""
+        for place, partition in list(self._active.items()):
+            if self.is_source(place):
+                self._backlog.count(place, partition.ready(self._end(place), now_s))
+                is_active = bool(partition.in_hand) or partition.next_s < float("inf")
+            else:
+                is_active = self.has_open_records(place)
+            if not is_active:
+                del self._active[place]
 
     def _follow_pause(self, now_s: float) -> None:
         """Count a pause from when this leader learns of it: no wrong clock can make it last."""

@@ -223,6 +223,8 @@ class QueuePartition:
 
     def drop_deleted(self) -> None:
         """Free the members of records that retention or a trim has deleted: they may never settle them."""
+        if not self.in_hand and not self._suspects:
+            return
         start = self._offset
         for offset in [offset for offset in self.in_hand if offset < start]:
             self._let_go(offset)

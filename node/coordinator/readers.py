@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from fnmatch import fnmatchcase
 
 from quorumlog.machine.group.group import Group
-from quorumlog.machine.topics import Topics
+from quorumlog.machine.topics import Topic, Topics
 from quorumlog.proto.delays import PREFIX, topic_of
 
 
@@ -15,10 +16,33 @@ class Readers:
     def __init__(self, topics: Topics) -> None:
         self._topics = topics
         self._matching: dict[str, list[int]] = {}  # glob -> ids of the topics that it stands for
+        self._subscriptions: dict[int, set[str]] = {}  # group id -> its members' topic names and globs
+        self._by_name: dict[str, set[int]] = {}  # ids of the groups that subscribe to a name
+        self._by_glob: dict[str, set[int]] = {}
 
     def topics_changed(self) -> None:
         """Note that topics came or went."""
         self._matching.clear()
+
+    def follow(self, group_id: int, group: Group | None) -> None:
+        """Note what the members of a group subscribe to now; None: it was deleted."""
+        before, now = self._subscriptions.pop(group_id, set()), set[str]()
+        if group is not None and group.members:
+            now = {topic_of(group_id)}.union(*(each.topics + each.globs for each in group.members.values()))
+            self._subscriptions[group_id] = now
+        for text in before ^ now:
+            index = self._by_glob if "*" in text else self._by_name
+            index.setdefault(text, set()).symmetric_difference_update([group_id])
+            if not index[text]:
+                del index[text]
+
+    def subscribed_to(self, topics: Iterable[Topic]) -> list[int]:
+        """Return the ids of the groups in which a member subscribes to one of these topics, ascending."""
+        found = set[int]()
+        for topic in topics:
+            found.update(self._by_name.get(topic.name, ()))
+            found.update(*(ids for glob, ids in self._by_glob.items() if fnmatchcase(topic.name, glob)))
+        return sorted(found)
 
     def of(self, group: Group) -> dict[int, list[int]]:
         """Return the ids of the members that read a topic, for each that has any.
@@ -29,7 +53,7 @@ class Readers:
         for member in group.members.values():
             named = (self._topics.named(name) for name in member.topics)
             ids = {topic.topic_id for topic in named if topic is not None}
-            matching = set[int]().union(*map(self._matches, member.globs))
+            matching = set[int]().union(*map(self.matching, member.globs))
             matching.discard(group.settings.dead_letters)  # a pattern must not lead them round and round
             for topic_id in sorted(ids | matching):
                 readers.setdefault(topic_id, []).append(member.member_id)
@@ -38,7 +62,8 @@ class Readers:
             readers[later.topic_id] = list(group.members)
         return readers
 
-    def _matches(self, glob: str) -> list[int]:
+    def matching(self, glob: str) -> list[int]:
+        """Return the ids of the topics that a pattern stands for."""
         if glob not in self._matching:
             self._matching[glob] = [
                 topic.topic_id

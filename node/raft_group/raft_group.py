@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Iterable
 from concurrent.futures import Executor
 from typing import TYPE_CHECKING
 
@@ -14,6 +15,7 @@ from quorumlog.node.raft_group.reader import Reader
 from quorumlog.node.raft_group.tails import Tails
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.log import Log
+from quorumlog.storage.view import PartitionKey
 
 if TYPE_CHECKING:
     from quorumlog.node.tracing.node_tracer import NodeTracer
@@ -37,6 +39,7 @@ class RaftGroup:
         self.tails = Tails()
         self.backup_leases = BackupLeases(lambda: asyncio.get_running_loop().time())
         self.tracer: NodeTracer | None = None  # only if this process makes spans
+        self.on_appended: list[Callable[[Iterable[PartitionKey]], None]] = []  # with the changed partitions
         consensus.on_applied.append(self._on_applied)
         consensus.on_role.append(lambda role, term, leader_id: self.tails.leader_changed(leader_id))
         consensus.is_awaited = lambda: self.tails.is_awaited
@@ -55,3 +58,5 @@ class RaftGroup:
         changed = self.machine.take_changed()
         self.reader.traffic.applied(changed)
         self.tails.applied(changed)
+        for listener in self.on_appended:
+            listener(changed)

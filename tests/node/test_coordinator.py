@@ -93,8 +93,9 @@ class Side:
         self.node = node
         self.now_s = 100.0
         machine = node.machine
+        self.readers = Readers(machine.topics)
         self.coordinator = Coordinator(
-            machine.groups, machine.topics, Readers(machine.topics), lambda topic, partition, time_ms: 7
+            machine.groups, machine.topics, self.readers, lambda topic, partition, time_ms: 7
         )
         (created,) = self.do(create_group=pb.CreateGroup(name="billing"))
         self.group_id = created.group_id
@@ -291,8 +292,13 @@ def test_a_new_leader_gives_everybody_a_whole_lease(side: Side) -> None:
 def test_a_new_topic_is_given_to_those_who_named_a_pattern(side: Side) -> None:
     one = side.join("a", globs=["order*"], topics=[])
     side.step()
+    side.readers.follow(side.group_id, side.group)
+    side.node.one(create("other", 1))
+    assert side.readers.subscribed_to(side.node.machine.topics.created_after(1)) == []
     side.node.one(create("orders-eu", 2))
-    side.coordinator.topics_changed(side.now_s)
+    side.readers.topics_changed()
+    assert side.readers.subscribed_to(side.node.machine.topics.created_after(1)) == [side.group_id]
+    side.coordinator.changed(side.group_id, side.now_s)
     assert side.step() == ["assign_partitions"]
     assert {number: set(each.owners) for number, each in side.group.topics.items()} == {
         1: {one.member_id},

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections.abc import Sequence
 from typing import Final, Protocol
 
 from quorumlog.machine.group.group import Group
 from quorumlog.machine.group.member import Member
-from quorumlog.machine.group.ownership import Ownership
 from quorumlog.machine.result import Refused
 from quorumlog.node.coordinator.coordinator import Coordinator
 from quorumlog.node.coordinator.expiry import expired, unused_names
@@ -53,11 +53,11 @@ class GroupKeeper:
         self._sessions: dict[int, tuple[Session, int]] = {}  # the newest of each member, and its group's id
         self._raft_group = raft_group
         self._machine = raft_group.machine
-        self._readers = Readers(self._machine.topics)
+        self.readers = Readers(self._machine.topics)
         self._coordinator = Coordinator(
-            self._machine.groups, self._machine.topics, self._readers, self._offset_at
+            self._machine.groups, self._machine.topics, self.readers, self._offset_at
         )
-        self.queues = QueueKeeper(raft_group, self._readers)
+        self.queues = QueueKeeper(raft_group, self.readers)
         self._clock: LeaseClock | None = None  # while this node coordinates
         self._work: asyncio.Task[None] | None = None
         self._awake = Signal()
@@ -104,8 +104,8 @@ class GroupKeeper:
         if self._clock is not None and self._coordinator.works(group_id, member, busy_ms, self._clock()):
             self._awake.fire()
 
-    def held_by(self, group: Group, member_id: int) -> list[tuple[int, int, Ownership]]:
-        """Return topic id, partition and where the rest stands, of all that a member has."""
+    def held_by(self, group: Group, member_id: int) -> Sequence[tuple[int, int]]:
+        """Return topic id and partition of all that a member has: the same object until partitions move."""
         holdings = self._holdings.get(group.group_id)
         if holdings is None:
             holdings = self._holdings[group.group_id] = {}
@@ -113,7 +113,7 @@ class GroupKeeper:
                 for partition, owner in enumerate(ownership.owners):
                     if owner:
                         holdings.setdefault(owner, []).append((topic_id, partition))
-        return [(topic, partition, group.topics[topic]) for topic, partition in holdings.get(member_id, ())]
+        return holdings.get(member_id, ())
 
     # Leading.
 
@@ -125,27 +125,31 @@ class GroupKeeper:
             session.awake.fire()
 
     def _on_applied(self) -> None:
-        changed = self._machine.groups.take_changed()
-        topics_changed = self._machine.topics.version != self._topics_seen
-        if topics_changed:
-            self._readers.topics_changed()
-        self.queues.applied(changed, topics_changed=topics_changed)
-        if not changed and not topics_changed:
+        groups, topics = self._machine.groups, self._machine.topics
+        moved = [group_id for group_id, moves in groups.take_changed().items() if moves]
+        for group_id in moved:
+            found = groups.find(group_id)
+            self.readers.follow(group_id, None if isinstance(found, Refused) else found)
+            self._holdings.pop(group_id, None)
+        if topics.version != self._topics_seen:
+            # The state machine reports the groups that a deletion or new partitions concern.
+            newest_id, self._topics_seen = self._topics_seen[1], topics.version
+            self.readers.topics_changed()
+            if self._clock is not None:
+                moved += self.readers.subscribed_to(topics.created_after(newest_id))
+                self._coordinator.topics_changed(self._clock())
+                self._awake.fire()
+        self.queues.applied(moved)
+        if not moved:
             return
-        for group_id, moves in changed.items():
-            if moves:
-                self._holdings.pop(group_id, None)
-                if self._clock is not None:
-                    self._coordinator.changed(group_id, self._clock())
-        self._topics_seen = self._machine.topics.version
-        if self._clock is not None and topics_changed:
-            self._coordinator.topics_changed(self._clock())
-            self._awake.fire()
-        if any(changed.values()):
-            self._awake.fire()
-            for session, group_id in self._sessions.values():
-                if changed.get(group_id):
-                    session.awake.fire()
+        if self._clock is not None:
+            for group_id in moved:
+                self._coordinator.changed(group_id, self._clock())
+        self._awake.fire()
+        concerned = set(moved)
+        for session, group_id in self._sessions.values():
+            if group_id in concerned:
+                session.awake.fire()
 
     async def _lead(self) -> None:
         """Coordinate until another node leads."""
@@ -157,7 +161,7 @@ class GroupKeeper:
             except (RaftError, TimeoutError):
                 await asyncio.sleep(0.1)
         clock = self._clock = LeaseClock(asyncio.get_running_loop().time)
-        self._readers.topics_changed()
+        self.readers.topics_changed()
         self._coordinator.start(clock())
         # Not a TaskGroup: it ends its tasks in any order, and a simulated run could not be repeated.
         work = [

@@ -48,6 +48,7 @@ class MemberPartitions:
         self._names: dict[int, str] = {}  # of the topics it was told of
         self._asked: dict[tuple[int, int], int] = {}  # to give back: the grant
         self._releasing: set[tuple[int, int]] = set()  # it gives them back now
+        self._compared: object = None  # the result of held_by() that the member was last told about
         for each in held:
             self._told[each.topic_id, each.partition] = each.granted_at
             self._names[each.topic_id] = each.topic
@@ -96,43 +97,52 @@ class MemberPartitions:
                 self._told.pop(place, None)
         finally:
             self._releasing -= places
+            if places:
+                self._compared = None
         return answer
 
     def news(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
         """See Holdings."""
-        given, asked, has = pb.PartitionsGiven(), pb.PartitionsGiven(), set()
-        for topic_id, partition, ownership in self._keeper.held_by(group, self._member_id):
-            place, granted_at = (topic_id, partition), ownership.granted_at[partition]
-            has.add(place)
+        held = self._keeper.held_by(group, self._member_id)
+        if held is self._compared:
+            return ()
+        self._compared = held
+        given, asked, lost = pb.PartitionsGiven(), pb.PartitionsGiven(), pb.PartitionsGiven()
+        for place in held:
             if place in self._releasing:
                 continue
-            topic = self._machine.topics.with_id(topic_id)
-            assert topic is not None, f"topic {topic_id} is in group {group.name}"
-            self._names[topic_id] = topic.name
-            described = pb.GroupOffset(
-                topic=topic.name,
-                topic_id=topic_id,
-                partition=partition,
-                offset=ownership.offset(partition) or 0,
-                granted_at=granted_at,
-                created_ms=topic.created_ms,
-                metadata=ownership.metadata.get(partition, ""),
-                restored_ends={
-                    each.raft_index << STAMP_BITS: each.ends[partition] if partition < len(each.ends) else 0
-                    for each in topic.restores
-                },
-            )
+            ownership, partition = group.topics[place[0]], place[1]
+            granted_at = ownership.granted_at[partition]
             if self._told.get(place) != granted_at:
                 self._told[place] = granted_at
-                given.partitions.append(described)
+                self._describe(given, group, *place)
             if ownership.pending[partition] and self._asked.get(place) != granted_at:
                 self._asked[place] = granted_at
-                asked.partitions.append(described)
-        lost = pb.PartitionsGiven()
-        for topic_id, partition in [place for place in self._told if place not in has | self._releasing]:
+                self._describe(asked, group, *place)
+        kept = self._releasing.union(held)
+        for topic_id, partition in [place for place in self._told if place not in kept]:
             del self._told[topic_id, partition]
             lost.partitions.add(topic=self._names.get(topic_id, ""), topic_id=topic_id, partition=partition)
         return self._messages(given, asked, lost)
+
+    def _describe(
+        self, into: service_pb2.PartitionsGiven, group: Group, topic_id: int, partition: int
+    ) -> None:
+        topic, ownership = self._machine.topics.with_id(topic_id), group.topics[topic_id]
+        assert topic is not None, f"topic {topic_id} is in group {group.name}"
+        self._names[topic_id] = topic.name
+        described = into.partitions.add(
+            topic=topic.name,
+            topic_id=topic_id,
+            partition=partition,
+            offset=ownership.offset(partition) or 0,
+            granted_at=ownership.granted_at[partition],
+            created_ms=topic.created_ms,
+            metadata=ownership.metadata.get(partition, ""),
+        )
+        for each in topic.restores:
+            end = each.ends[partition] if partition < len(each.ends) else 0
+            described.restored_ends[each.raft_index << STAMP_BITS] = end
 
     def _messages(
         self,

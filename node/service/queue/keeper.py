@@ -6,9 +6,9 @@ import asyncio
 import logging
 import random
 from collections import Counter
-from collections.abc import Coroutine, Iterable, Mapping
+from collections.abc import Coroutine, Iterable
 from dataclasses import replace
-from itertools import groupby
+from itertools import groupby, islice
 from typing import Any, Final, Protocol
 
 from quorumlog.machine.group.settled import Failure, Settled
@@ -27,6 +27,7 @@ from quorumlog.node.service.queue.dead_letters import DeadLetters
 from quorumlog.node.service.queue.gaps import Gaps
 from quorumlog.node.service.queue.lanes import Lanes
 from quorumlog.node.service.queue.settler import Settler, Where
+from quorumlog.node.service.slices import Slices
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
@@ -40,6 +41,8 @@ _SPREAD: Final = 0.2  # of them: what failed together does not come back togethe
 MAX_DELAY_MS: Final = 2**32 - 1
 _PROPOSAL_S: Final = 5.0
 _EXPIRE_S: Final = 2.0
+_RANGES_MAX: Final = 250  # handed out in one turn of the event loop: about 10 ms
+_LOOK_US: Final = 30  # for one queue
 _LOOK_S: Final = 0.5  # the lease clock takes no longer steps than a second
 
 
@@ -71,6 +74,8 @@ class QueueKeeper:
         self._gaps = Gaps(raft_group)
         self._members: dict[int, QueueMember] = {}  # by member id
         self._dispatchers: dict[int, Dispatcher] = {}  # by group id; empty unless this node leads
+        self._by_topic: dict[int, dict[int, Dispatcher]] = {}  # by topic id and group id: see `topic_ids`
+        self._due: dict[int, float] = {}  # group id -> when it may have something to hand out
         self.failures = Counter[int]()  # attempts that this leader saw fail, by group id
         self._clock: LeaseClock | None = None
         self._expires_s = 0.0  # when to look for records that are too old
@@ -79,6 +84,7 @@ class QueueKeeper:
         self._checking: dict[asyncio.Task[None], int] = {}  # for gaps, and the id of the member that waits
         self._awake = Signal()
         self._tasks: dict[asyncio.Task[None], None] = {}  # in the order in which they began
+        raft_group.on_appended.append(self._on_appended)
 
     # Members.
 
@@ -88,7 +94,7 @@ class QueueKeeper:
         dispatcher = self._dispatchers.get(member.group_id)
         if dispatcher is not None and self._clock is not None:
             member.introduce(dispatcher, self._clock())
-            self._awake.fire()
+            self.wake(member.group_id)
 
     def detach(self, member: QueueMember) -> None:
         """Give it none until it comes back. What it has stays its own for as long as it is a member."""
@@ -107,8 +113,9 @@ class QueueKeeper:
         dispatcher = self._dispatchers.get(group_id)
         return None if dispatcher is None or self._clock is None else (dispatcher, self._clock())
 
-    def wake(self) -> None:
-        """There may be something to hand out."""
+    def wake(self, group_id: int) -> None:
+        """A queue may have something to hand out."""
+        self._due[group_id] = 0.0
         self._awake.fire()
 
     async def hand_out_now(self, member: QueueMember) -> None:
@@ -117,36 +124,42 @@ class QueueKeeper:
         found = self.dispatcher(member.group_id)
         if found is None or found[0].is_asking(found[1]):
             raise Refusal(Reason.NO_LEADER, "this node begins to lead: ask again")
-        self._hand_out(*found)
-        if member.member_id in self._checking.values():
+        is_complete = self._hand_out(*found)
+        if not is_complete or member.member_id in self._checking.values():
             raise Refusal(Reason.BUSY, "jobs are on their way: ask again")
 
     # The log.
 
-    def applied(self, changed: Mapping[int, bool], *, topics_changed: bool) -> None:
-        """Follow the log; `changed`: the groups, see Groups.take_changed()."""
+    def applied(self, changed: Iterable[int]) -> None:
+        """Follow the log; `changed`: ids of the groups of which more than offsets has changed."""
         if self._clock is None:
             return
         now_s = self._clock()
-        for group_id, moves in changed.items():
-            if moves:
-                self._follow(group_id, now_s)
+        for group_id in changed:
+            self._follow(group_id, now_s)
         settles = self._machine.groups.settles
         if settles:
             self._machine.groups.settles = []
             for settle in settles:
                 if settle.group_id in self._dispatchers:
                     self._dispatchers[settle.group_id].settled(settle, now_s)
+                    self.wake(settle.group_id)
                     if settle.failed:
                         self.failures[settle.group_id] += len(settle.failed)
-        if topics_changed:
-            for dispatcher in self._dispatchers.values():
-                dispatcher.topics_changed()
-        if self._dispatchers:
-            self._awake.fire()
+
+    def _on_appended(self, places: Iterable[Place]) -> None:
+        for place in places if self._by_topic else ():
+            if dispatchers := self._by_topic.get(place[0]):
+                for group_id, dispatcher in dispatchers.items():
+                    dispatcher.appended(place)
+                    self.wake(group_id)
 
     def _follow(self, group_id: int, now_s: float) -> None:
         group, dispatcher = self._machine.groups.find(group_id), self._dispatchers.get(group_id)
+        for topic_id in dispatcher.topic_ids if dispatcher is not None else ():
+            del self._by_topic[topic_id][group_id]
+            if not self._by_topic[topic_id]:
+                del self._by_topic[topic_id]
         if isinstance(group, Refused):
             self._dispatchers.pop(group_id, None)
             self.failures.pop(group_id, None)
@@ -159,6 +172,10 @@ class QueueKeeper:
             for member in self._members.values():
                 if member.group_id == group_id:
                     member.introduce(dispatcher, now_s)
+        if (dispatcher := self._dispatchers.get(group_id)) is not None:
+            for topic_id in dispatcher.topic_ids:
+                self._by_topic.setdefault(topic_id, {})[group_id] = dispatcher
+            self.wake(group_id)
 
     # Leading.
 
@@ -169,34 +186,51 @@ class QueueKeeper:
         lanes = Lanes(self._raft_group, self.settler, self._do)
         self._machine.groups.settles = []
         try:
-            for group in self._machine.groups:
+            slices = Slices()
+            for group in list(self._machine.groups):
                 self._follow(group.group_id, clock())
+                await slices.spend(_LOOK_US + 5 * group.partition_count)
             while True:
-                seen, now_s = self._awake.count, clock()
-                expires, settles = now_s >= self._expires_s, now_s >= self._overdue_s
-                self._expires_s = now_s + _EXPIRE_S if expires else self._expires_s
-                self._overdue_s = now_s + _LOOK_S if settles else self._overdue_s
-                for dispatcher in list(self._dispatchers.values()):
-                    try:
-                        if expires:
-                            self._expire(dispatcher, now_s)
-                        if settles:
-                            self._settle_overdue(dispatcher, now_s)
-                            lanes.move_on(dispatcher, now_s)
-                        self._hand_out(dispatcher, now_s)
-                    except Exception:  # no queue stops the others
-                        logger.exception("queue %s: its jobs cannot be given out", dispatcher.group.name)
-                next_s = min(
-                    (each.next_s(now_s) for each in self._dispatchers.values()), default=float("inf")
-                )
-                wait_s = min(_LOOK_S, max(0.001, next_s - now_s)) if self._dispatchers else None
+                seen = self._awake.count
+                await self._look(clock, lanes)
+                next_s = min(self._overdue_s, min(self._due.values(), default=float("inf")))
+                wait_s = min(_LOOK_S, max(0.001, next_s - clock())) if self._dispatchers else None
                 await self._awake.wait(seen, wait_s)
         finally:
             self._clock, self._machine.groups.settles = None, None
             self._dispatchers.clear()
+            self._by_topic.clear()
+            self._due.clear()
             self.settler.stop()
             for task in self._tasks:
                 task.cancel()
+
+    async def _look(self, clock: LeaseClock, lanes: Lanes) -> None:
+        """Serve the queues that are due, and from time to time all that are not idle."""
+        now_s, slices = clock(), Slices()
+        expires, settles = now_s >= self._expires_s, now_s >= self._overdue_s
+        self._expires_s = now_s + _EXPIRE_S if expires else self._expires_s
+        self._overdue_s = now_s + _LOOK_S if settles else self._overdue_s
+        if expires or settles:
+            self._due |= {group_id: 0.0 for group_id, each in self._dispatchers.items() if not each.is_idle}
+        for group_id in [group_id for group_id, at_s in self._due.items() if at_s <= now_s]:
+            await slices.spend(_LOOK_US)
+            del self._due[group_id]
+            dispatcher, now_s = self._dispatchers.get(group_id), clock()
+            if dispatcher is None:
+                continue
+            try:
+                if expires:
+                    self._expire(dispatcher, now_s)
+                if settles:
+                    self._settle_overdue(dispatcher, now_s)
+                    lanes.move_on(dispatcher, now_s)
+                if not self._hand_out(dispatcher, now_s):
+                    self._due[group_id] = 0.0
+                elif (next_s := dispatcher.next_s(now_s)) < float("inf"):
+                    self._due.setdefault(group_id, next_s)
+            except Exception:  # no queue stops the others
+                logger.exception("queue %s: its jobs cannot be given out", dispatcher.group.name)
 
     def _settle_overdue(self, dispatcher: Dispatcher, now_s: float) -> None:
         for job in list(dispatcher.overdue(now_s)):
@@ -204,7 +238,8 @@ class QueueKeeper:
             held = "its consumer is gone, or had it for too long"
             self._do(self.fail(where, job.records, held))
 
-    def _hand_out(self, dispatcher: Dispatcher, now_s: float) -> None:
+    def _hand_out(self, dispatcher: Dispatcher, now_s: float) -> bool:
+        """Give jobs to members; return False if more are left for the next turn of the event loop."""
         given: dict[int, list[Job]] = {}
         pause = dispatcher.breaker.wish(dispatcher.group.settings, now_s)
         if pause is None and dispatcher.is_pause_over(now_s) and now_s >= self._resumes_s:
@@ -215,7 +250,8 @@ class QueueKeeper:
         if pause is not None:
             change = entry_pb2.ConfigureGroup(group_id=dispatcher.group.group_id, settings=pause)
             self._do(self._configure(change))
-        for job in dispatcher.hand_out(now_s):
+        ranges = list(islice(dispatcher.hand_out(now_s), _RANGES_MAX))
+        for job in ranges:
             topic, first = self._machine.topics.with_id(job.place[0]), job.records.first
             assert topic is not None, f"topic {job.place[0]} has jobs"
             place, member = TopicPlace(topic, job.place[1]), self._members.get(job.member_id)
@@ -230,6 +266,7 @@ class QueueKeeper:
                 self._members[member_id].give(jobs)
             else:  # it has hung up just now
                 dispatcher.release(member_id)
+        return len(ranges) < _RANGES_MAX
 
     async def _give_without_gaps(
         self, dispatcher: Dispatcher, member: QueueMember, job: Job, place: TopicPlace
@@ -297,13 +334,14 @@ class QueueKeeper:
         """Settle what is too old; waits that have begun under another leader do not begin again."""
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
-            for partition in dispatcher.partitions.values():
-                partition.make_up(now_ms, now_s)
+            dispatcher.make_up(now_ms, now_s)
         before_ms = now_ms - group.settings.max_age_ms
         if not group.settings.max_age_ms or before_ms <= 0 or dispatcher.is_asking(now_s):
             return
         for place, partition in dispatcher.partitions.items():
-            if not dispatcher.is_source(place):  # delayed jobs are to be old
+            if not dispatcher.has_open_records(place) or not dispatcher.is_source(
+                place
+            ):  # lanes are to be old
                 continue
             runs = partition.withdraw(self._offset_at(place, before_ms))
             if runs:

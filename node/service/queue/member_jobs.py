@@ -105,14 +105,14 @@ class MemberJobs:
             self._wanted = message.want.records
             if found is not None:
                 found[0].want(self.member_id, self._wanted)
-                self._keeper.wake()
+                self._keeper.wake(self.group_id)
         elif kind == "extend" and found is not None:
             for job in self._jobs(message.extend.ranges):
                 found[0].extend(job, found[1])
         elif kind == "give_back" and found is not None:
             for job in self._jobs(message.give_back.ranges):
                 found[0].give_back(job)
-            self._keeper.wake()
+            self._keeper.wake(self.group_id)
         return None
 
     def news(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
@@ -131,7 +131,7 @@ class MemberJobs:
         found = self._keeper.dispatcher(self.group_id)
         if found is not None:
             found[0].release(self.member_id)
-            self._keeper.wake()
+            self._keeper.wake(self.group_id)
         return ()
 
     def end(self) -> None:

@@ -1,0 +1,62 @@
+"""Backlog: which partitions of a queue have records that are ready, and whose turn it is."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Generator
+
+from quorumlog.node.coordinator.assignors import Place
+
+
+class Backlog:
+    """Topics take turns by weight. Within a topic, the partition with the most ready records is first."""
+
+    def __init__(self) -> None:
+        self.total = 0  # ready records
+        self._ready: dict[int, dict[int, int]] = {}  # topic id -> partition -> ready records, above 0
+        self._served: dict[int, float] = {}  # topic id -> records given out, divided by its weight
+        self._turns: dict[
+            frozenset[int], list[tuple[float, int]]
+        ] = {}  # of this round: heaps by subscription
+
+    def count(self, place: Place, records: int) -> None:
+        """Set how many records of a partition are ready."""
+        topic_id, partition = place
+        counts = self._ready.setdefault(topic_id, {})
+        self.total += records - counts.pop(partition, 0)
+        if records:
+            counts[partition] = records
+        elif not counts:
+            del self._ready[topic_id]
+
+    def begin_round(self) -> None:
+        """Prepare for in_turn(). A topic that had nothing for a while gets no more than its share."""
+        served = {topic_id: self._served.get(topic_id, 0.0) for topic_id in self._ready}
+        least = min(served.values(), default=0.0)
+        self._served = {topic_id: records - least for topic_id, records in served.items()}
+        self._turns.clear()
+
+    def serve(self, topic_id: int, share: float) -> None:
+        """Note that a topic has had a turn; `share`: its records, divided by its weight."""
+        self._served[topic_id] += share
+
+    def in_turn(self, topic_ids: frozenset[int]) -> Generator[Place, None, None]:
+        """Yield the partitions of these topics that have ready records, in order. Close the iterator."""
+        heap = self._turns.get(topic_ids)
+        if heap is None:
+            heap = sorted((served, each) for each, served in self._served.items() if each in topic_ids)
+            self._turns[topic_ids] = heap
+        passed = []
+        try:
+            while heap:
+                served, topic_id = heapq.heappop(heap)
+                counts = self._ready.get(topic_id)
+                if counts and served != self._served[topic_id]:
+                    heapq.heappush(heap, (self._served[topic_id], topic_id))
+                elif counts:
+                    passed.append((served, topic_id))
+                    for partition in sorted(counts, key=counts.__getitem__, reverse=True):
+                        yield topic_id, partition
+        finally:
+            for each in passed:
+                heapq.heappush(heap, each)
