@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from itertools import filterfalse
 
 from google.protobuf.message import Message
 
@@ -80,19 +81,37 @@ def is_restricted_in(caller: Caller, topic: Topic) -> bool:
     return topic.name.startswith(PREFIX) and queue_id_of(topic) is not None and not caller.sees("*")
 
 
-def require_trusted_dead_letters(
-    caller: Caller, machine: LogMachine, group: Group, topics: Iterable[str]
-) -> None:
-    """Raise Refusal if joining would send a topic's failed jobs where a client without rights to it chose."""
+def trusted_subscription(
+    caller: Caller,
+    machine: LogMachine,
+    group: Group,
+    join: service_pb2.MemberJoin,
+    matching: Callable[[str], Iterable[int]],
+) -> tuple[list[str], list[str]]:
+    """Return the topic names and patterns that a member may read; `matching`: the topic ids of a pattern.
+
+    Raises Refusal if joining would send a topic's failed jobs where a client without rights to it chose.
+    A pattern that the queue's creator has no grant for is replaced by its present matches, because nothing
+    checks a topic that is created later.
+    """
+    names, globs = list(join.topics), list(join.globs)
     grants = caller.grants_of(group.creator) if group.settings.dead_letters and group.creator else None
-    for name in topics if grants is not None else ():
+    if grants is None:
+        return names, globs
+
+    def is_trusted(name: str) -> bool:
         topic = machine.topics.named(name)
-        is_new = topic is None or topic.topic_id not in group.topics
-        if is_new and not any(grant.roles and grant.covers(name) for grant in grants or ()):
-            problem = (
-                f"it has a topic for dead letters, and its creator {group.creator} has no grant for {name}"
-            )
-            raise Refusal(Reason.PERMISSION_DENIED, f"queue {group.name}: {problem}: use another queue")
+        is_known = topic is not None and topic.topic_id in group.topics
+        return is_known or any(grant.roles and grant.covers(name) for grant in grants)
+
+    for glob in [each for each in globs if not is_trusted(each)]:
+        topics = filter(None, map(machine.topics.with_id, matching(glob)))
+        names += [each.name for each in topics if each.topic_id != group.settings.dead_letters] or [glob]
+        globs.remove(glob)
+    for name in filterfalse(is_trusted, names):
+        problem = f"it has a topic for dead letters, and its creator {group.creator} has no grant for {name}"
+        raise Refusal(Reason.PERMISSION_DENIED, f"queue {group.name}: {problem}: use another queue")
+    return list(dict.fromkeys(names)), globs
 
 
 def sees_topic(caller: Caller, topic: str) -> bool:

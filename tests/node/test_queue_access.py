@@ -88,3 +88,43 @@ async def test_a_tenant_cannot_prepare_a_queue_to_collect_dead_letters(clients):
     await owner.queue("pay", group="payer").send(b"private", delay="1h")
     with pytest.raises(PermissionDenied, match="the topics that the queue may get"):
         await tenant.configure_group("payer", dead_letters="own")
+
+
+@pytest.fixture
+async def orphaned(start_node, authority):
+    """An operator's client, and a queue of `pay*` with dead letters whose creator has lost its grants."""
+    node = await start_node(tls=authority.client("ops"), **tls_settings(authority, "n1"))
+    ops, owner = (AsyncClient(node.address, tls=authority.client(name)) for name in ("ops", "owner"))
+    async with ops, asyncio.timeout(30):
+        await ops.grant("ops", ROLES)
+        grant_id = await ops.grant("owner", ROLES, topics=["pay*"], groups=["payer"])
+        for name in ("pay", "pay-dead"):
+            await ops.create_topic(name)
+        async with owner, owner.queue("pay*", group="payer", dead_letters="pay-dead") as queue:
+            await do_a_job(ops, queue)
+        await ops.revoke(grant_id)
+        yield ops
+
+
+async def do_a_job(client, queue):
+    async with client.producer() as producer:
+        await producer.send("pay", b"job")
+    await (await queue.next_job()).ack()
+
+
+async def test_a_pattern_reads_the_known_topics_after_the_creator_lost_its_grants(orphaned):
+    async with orphaned.queue("pay*", group="payer") as queue:
+        await do_a_job(orphaned, queue)
+        (member,) = (await orphaned.describe_group("payer")).members
+        assert list(member.topics) == ["pay"], "the pattern would match topics that are created later"
+    await orphaned.create_topic("pay-new")
+    with pytest.raises(PermissionDenied, match="its creator owner has no grant for pay-new"):
+        await orphaned.queue("pay*", group="payer").next_job()
+
+
+async def test_a_member_cannot_add_an_untrusted_topic_by_subscribing_again(orphaned):
+    await orphaned.create_topic("secret")
+    async with orphaned.queue("pay", group="payer") as queue:
+        await queue._membership.subscribe(["pay", "secret"])  # as when a regular expression has a new match
+        with pytest.raises(PermissionDenied, match="its creator owner has no grant for secret"):
+            await queue.next_job()

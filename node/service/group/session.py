@@ -23,7 +23,7 @@ from quorumlog.node.service.group.keeper import GroupKeeper, group_of
 from quorumlog.node.service.group.member_partitions import MemberPartitions
 from quorumlog.node.service.group.requests import group_named, require_quota, settings_of
 from quorumlog.node.service.queue.member_jobs import MemberJobs
-from quorumlog.node.service.rights import require_queue_topics, require_trusted_dead_letters
+from quorumlog.node.service.rights import require_queue_topics, trusted_subscription
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import topic_of
 from quorumlog.proto.reason import Reason
@@ -102,7 +102,6 @@ class MemberSession:
             how = "client.queue()" if group.kind == entry_pb2.GROUP_QUEUE else "client.consumer()"
             problem = f"group {group.name} is of another kind: read it with {how}, or take another name"
             raise Refusal(Reason.BAD_REQUEST, problem)
-        require_trusted_dead_letters(caller, self._machine, group, (*join.topics, *join.globs))
         self._group_id = group.group_id
         await self._subscribe()
         member = self._member()
@@ -121,7 +120,11 @@ class MemberSession:
 
     async def _subscribe(self) -> None:
         """Have the group know the member and its topics."""
-        join, group, identity = self._join_request, self._group(), self._call.caller.identity
+        join, group, caller = self._join_request, self._group(), self._call.caller
+        topics, globs = trusted_subscription(
+            caller, self._machine, group, join, self._keeper.readers.matching
+        )
+        identity = caller.identity
         request = entry_pb2.JoinGroup(
             group_id=group.group_id,
             uuid=join.uuid,
@@ -129,8 +132,8 @@ class MemberSession:
             client_id=join.client_id,
             identity=identity.name if identity is not None else "",
             host=join.host,
-            topics=join.topics,
-            globs=join.globs,
+            topics=topics,
+            globs=globs,
             lease_ms=join.lease_ms,
         )
         known = group.with_uuid(join.uuid)
