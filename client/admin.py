@@ -75,6 +75,8 @@ class AsyncAdmin(AsyncTopicAdmin):
 
         `value`: as in a configuration file; "none" takes a limit away. With "default" the configurations of
         the nodes count again. settings() shows which settings are `replicated`: those can be changed.
+
+        "log.time" with the value "now" sets the log's time back, as `quorumlog cluster rewind-time` does.
         """
         request = arguments.request(service_pb2.SetSettingRequest, key=key, value=value)
         answer = await self._connection.call(request, write=True)

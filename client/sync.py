@@ -1248,6 +1248,8 @@ class Admin(TopicAdmin):
 
         `value`: as in a configuration file; "none" takes a limit away. With "default" the configurations of
         the nodes count again. settings() shows which settings are `replicated`: those can be changed.
+
+        "log.time" with the value "now" sets the log's time back, as `quorumlog cluster rewind-time` does.
         """
         self._thread.run(self._client.set_setting(key, value))
 

@@ -28,7 +28,7 @@ class Context:
         self.raft_index = raft_index
         # Of the command that is being applied. Stamps rise from command to command, and are never used again.
         self.stamp = raft_index << STAMP_BITS
-        self.time_ms = time_ms  # the leader's clock when it made the entry; it never falls
+        self.time_ms = time_ms  # the cluster's clock when the entry was made; only a rewind lowers it
         self.view = view  # of the segment that holds the entry: appended batches get their rows here
         # Partitions that grew, by how many bytes, or whose topic was deleted.
         self.changed = changed

@@ -6,7 +6,8 @@ others have. So the level rises by an entry of its own, and only after every mem
     level 1   topics, appends, idempotent producers, retention of the whole log
     level 2   guards, transactions, producers with names
     level 3   undo and compaction state survive moves, redactions finish in rounds; topics note their
-              last compaction, and where they ended when they were restored; encryptions are counted
+              last compaction, and where they ended when they were restored; encryptions are counted;
+              rewinds of the log's time, and steps of the cluster's clock
 
 What a level brings is in one release at least; a new field of a known operation is a level, too.
 """

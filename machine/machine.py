@@ -17,6 +17,7 @@ from quorumlog.machine.appends import Appends
 from quorumlog.machine.archive.archives import Archives
 from quorumlog.machine.archive.current_key import CurrentKey
 from quorumlog.machine.archive.redactions import Redactions
+from quorumlog.machine.clock_changes import ClockChanges
 from quorumlog.machine.commands import Commands
 from quorumlog.machine.context import Context
 from quorumlog.machine.feature_level import FeatureLevel, UnknownEntry
@@ -73,13 +74,14 @@ PARTS: Final[Sequence[type[Part]]] = (
     GroupOffsets,
     Settles,
     Growth,
+    ClockChanges,
 )
 
 
 class LogMachine:
     """raft.machine.Machine over storage's views. Used on one thread.
 
-    - `applied_index` entries are in the state; `time_ms`, that of the last of them, never falls.
+    - `applied_index` entries are in the state; `time_ms`, that of the last of them, falls only by a rewind.
     - A partition's next offset is the same in the active view.
     """
 
@@ -93,6 +95,8 @@ class LogMachine:
         self.redactions = self.parts[Redactions]
         self.current_key = self.parts[CurrentKey]
         views.archive.topics = self.archives.topics
+        self.clock_changes = self.parts[ClockChanges]
+        views.rewinds = self.clock_changes.rewinds
         self.access = self.parts[Access]
         self._settings = self.parts[Settings]
         self._retention = self.parts[Retention]
@@ -106,6 +110,9 @@ class LogMachine:
         self._active = ActiveView(1)
         self._state_interval = StateInterval()
         self._changed: dict[PartitionKey, int] = {}
+        # For the node's stopwatch: an entry with commands is applied; a snapshot has replaced the state.
+        self.on_time: Callable[[int, int], None] = lambda raft_index, time_ms: None
+        self.on_replaced: Callable[[], None] = lambda: None
 
     # Called by raft ----------------------------------------------------------------------------
 
@@ -177,6 +184,7 @@ class LogMachine:
         self._state_interval.start(snapshot.previous_state_bytes, size)
         self.views.clear()
         self._begin_view(snapshot.raft_index + 1)
+        self.on_replaced()
 
     def begin_segment(self, base: int) -> Sealable | None:
         """See Machine."""
@@ -276,10 +284,9 @@ class LogMachine:
         header, body_position = parse_entry(frame.parts[0])
         self._level.check_known(header.feature_level, f"entry {frame.index}")
         self._level.begin(header.feature_level)
-        # The leader's clock may have been set back, or be behind an earlier leader's: time never falls here.
-        self.time_ms = max(self.time_ms, header.time_ms)
         first_body = self._position + FRAME_HEADER_BYTES + body_position
-        context = Context(frame.index, self.time_ms, self._active, self._changed, first_body)
+        context = Context(frame.index, header.time_ms, self._active, self._changed, first_body)
+        self._follow_time(header, context)
         results = []
         for stamp, command in enumerate(header.commands, context.stamp):
             context.stamp = stamp
@@ -289,3 +296,16 @@ class LogMachine:
             f"entry {frame.index}: bodies end at {context.next_body}, the frame at {end}"
         )
         return results
+
+    def _follow_time(self, header: entry_pb2.EntryHeader, context: Context) -> None:
+        """Decide the entry's time. The cluster's clock may have been set back: only a rewind follows it."""
+        if header.rewinds and context.time_ms < self.time_ms:
+            assert self._active.base == context.raft_index, f"entry {context.raft_index} starts no segment"
+            for part in self.parts:
+                part.rewind_time(context)
+        else:
+            context.time_ms = max(self.time_ms, context.time_ms)
+        self.time_ms = context.time_ms
+        if header.step_ms:
+            self.clock_changes.step(header.step_ms, context)
+        self.on_time(context.raft_index, self.time_ms)

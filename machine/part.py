@@ -90,6 +90,9 @@ class Part:
     def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """The starts of partitions of these topics have moved: let go of what is below them."""
 
+    def rewind_time(self, context: Context) -> None:
+        """The log's time was set back to `context.time_ms`: lower later times that decide an expiry."""
+
     def end_command(self) -> None:
         """A command was applied: keep to the bounds. Within a command, checked state must stay."""
 

@@ -63,14 +63,18 @@ LOG_REPLAY_BYTES: LogLimit
 LOG_CLEAN_UNDO_MS: LogLimit
 
 class EntryHeader(_message.Message):
-    __slots__ = ("time_ms", "feature_level", "commands")
+    __slots__ = ("time_ms", "feature_level", "commands", "rewinds", "step_ms")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     COMMANDS_FIELD_NUMBER: _ClassVar[int]
+    REWINDS_FIELD_NUMBER: _ClassVar[int]
+    STEP_MS_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     feature_level: int
     commands: _containers.RepeatedCompositeFieldContainer[Command]
-    def __init__(self, time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., commands: _Optional[_Iterable[_Union[Command, _Mapping]]] = ...) -> None: ...
+    rewinds: bool
+    step_ms: int
+    def __init__(self, time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., commands: _Optional[_Iterable[_Union[Command, _Mapping]]] = ..., rewinds: bool = ..., step_ms: _Optional[int] = ...) -> None: ...
 
 class Command(_message.Message):
     __slots__ = ("operations",)
@@ -738,7 +742,7 @@ class Member(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., peer_address: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., learner: bool = ..., number: _Optional[int] = ...) -> None: ...
 
 class StateSnapshot(_message.Message):
-    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes")
+    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes", "rewinds", "clock_steps")
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
@@ -762,6 +766,8 @@ class StateSnapshot(_message.Message):
     KEY_COUNTS_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
     PREVIOUS_STATE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REWINDS_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_STEPS_FIELD_NUMBER: _ClassVar[int]
     raft_index: int
     time_ms: int
     feature_level: int
@@ -785,7 +791,25 @@ class StateSnapshot(_message.Message):
     key_counts: _containers.RepeatedCompositeFieldContainer[KeyCount]
     users: _containers.RepeatedCompositeFieldContainer[User]
     previous_state_bytes: int
-    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ...) -> None: ...
+    rewinds: _containers.RepeatedCompositeFieldContainer[Rewind]
+    clock_steps: _containers.RepeatedCompositeFieldContainer[ClockStep]
+    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ..., rewinds: _Optional[_Iterable[_Union[Rewind, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ...) -> None: ...
+
+class Rewind(_message.Message):
+    __slots__ = ("raft_index", "time_ms")
+    RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    raft_index: int
+    time_ms: int
+    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ...) -> None: ...
+
+class ClockStep(_message.Message):
+    __slots__ = ("time_ms", "size_ms")
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    SIZE_MS_FIELD_NUMBER: _ClassVar[int]
+    time_ms: int
+    size_ms: int
+    def __init__(self, time_ms: _Optional[int] = ..., size_ms: _Optional[int] = ...) -> None: ...
 
 class TopicState(_message.Message):
     __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores")

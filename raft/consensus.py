@@ -214,6 +214,14 @@ class Consensus:
         return max(self.commit_index, self.replica.follower.told_commit_index)
 
     @property
+    def cluster_time_ms(self) -> int:
+        return self.replica.cluster_clock.agreed_ms() if self.is_leader else 0
+
+    @property
+    def steady_time_ms(self) -> int:
+        return self.replica.cluster_clock.steady_ms() if self.is_leader else 0
+
+    @property
     def retention_time_ms(self) -> int:
         """What the leader takes for the time when it decides what is old; 0: it does not know."""
         return self.replica.upkeep.retention.time_ms if self.is_leader else 0

@@ -90,7 +90,7 @@ class Replica:
         leader = self.leader = Leader(site)
         self.follower = Follower(site)
         self.transfer = Transfer(site, leader)
-        cluster_clock = ClusterClock(site, leader)
+        self.cluster_clock = cluster_clock = ClusterClock(site, leader)
         self.proposer = Proposer(site, self.transfer, cluster_clock)
         self.reads = Reads(site, leader)
         self.upkeep = Upkeep(
@@ -106,6 +106,7 @@ class Replica:
         self.voting = Voting(site, self.election, self.transfer, self.vote_room.has)
         self.patience = Patience(site)
         self.heartbeat = Heartbeat(site, leader, self.changes, self.transfer, self.disk_watch)
+        self.applier.on_replayed = self.upkeep.retention.clock.believe
         self.snapshots = SnapshotReceiver(
             site,
             is_idle=lambda: not self._is_writing,

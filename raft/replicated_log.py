@@ -122,6 +122,14 @@ class ReplicatedLog(Protocol):
         """The highest commit index that this node has heard of, whether it holds that entry or not."""
 
     @property
+    def cluster_time_ms(self) -> int:
+        """The time on which a majority of the voters agrees, for the leader; 0: not known."""
+
+    @property
+    def steady_time_ms(self) -> int:
+        """As `cluster_time_ms`, without the forward steps since this node's start."""
+
+    @property
     def retention_time_ms(self) -> int:
         """The time by which things are old, for the leader; 0: not known, so nothing is old."""
 

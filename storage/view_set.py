@@ -19,7 +19,8 @@ from quorumlog.proto.invariants import checked
 from quorumlog.storage.archive.archive import Archive
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.errors import Damaged, NotHere
-from quorumlog.storage.view import ActiveView, BatchRow, SealedView
+from quorumlog.storage.rewinds import Rewinds, rewound
+from quorumlog.storage.view import ActiveView, BatchRow, PartitionKey, SealedView
 
 # Maps kept: enough for a bisection over very many segments and for some consumers far behind.
 OPEN_VIEWS = 64
@@ -72,6 +73,7 @@ class ViewSet:
     """
 
     def __init__(self, source: ViewSource) -> None:
+        self.rewinds: Rewinds = ()  # the state machine's
         self._source = source
         self._in_memory: dict[int, ActiveView] = {}  # by base, ascending; the last one is the active
         self._open: OrderedDict[int, SealedView] = OrderedDict()
@@ -159,7 +161,13 @@ class ViewSet:
         `max_bytes` limits the bodies together, but at least one batch is returned; those that begin at
         `end_offset` or after are left out. Raises Damaged, NotHere.
         """
-        archive = self._source.archive
+        located = self._stored_rows((topic_id, partition), offset, max_bytes, max_rows, end_offset)
+        return [(place, rewound(self.rewinds, row)) for place, row in located] if self.rewinds else located
+
+    def _stored_rows(
+        self, key: PartitionKey, offset: int, max_bytes: int, max_rows: int, end_offset: int | None
+    ) -> list[Located]:
+        (topic_id, partition), archive = key, self._source.archive
         if self.is_archived(topic_id, partition, offset):
             found = archive.rows(topic_id, partition, offset, max_bytes, max_rows)
             if found:
@@ -223,6 +231,8 @@ class ViewSet:
 
     def offset_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> tuple[int, int] | None:
         """Return offset and append time of the first batch appended at that time or later. Raises Damaged."""
+        if self.rewinds:
+            return self._bisect_offsets(topic_id, partition, append_time_ms)
         archive = self._source.archive
         row = archive.row_at_time(topic_id, partition, append_time_ms)
         if row is None:
@@ -232,6 +242,19 @@ class ViewSet:
                 located = self.rows(topic_id, partition, archived_end, 0, 1)
                 row = located[0][1] if located else None
         return None if row is None else (row.base_offset, row.append_time_ms)
+
+    def _bisect_offsets(self, topic_id: int, partition: int, append_time_ms: int) -> tuple[int, int] | None:
+        """As `offset_at_time`, and slower. After a rewind the times in the files no longer ascend."""
+        low, high = self.earliest_offset(topic_id, partition), self.next_offset(topic_id, partition) or 0
+        found = None
+        while low < high:
+            middle = (low + high) // 2
+            row = next((row for _, row in self.rows(topic_id, partition, middle, 0, 1)), None)
+            if row is not None and row.append_time_ms < append_time_ms:
+                low = row.next_offset
+            else:
+                found, high = row or found, middle
+        return None if found is None else (found.base_offset, found.append_time_ms)
 
     def _logged_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> BatchRow | None:
         bases = self._bases()

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from quorumlog.command.cluster.config import config
 from quorumlog.command.cluster.members import add, check_stop, members, print_notes, remove, transfer
 from quorumlog.command.cluster.reset import reset
+from quorumlog.command.cluster.rewind_time import rewind_time
 from quorumlog.command.cluster.undo_clean import undo_clean
 from quorumlog.command.cluster.upgrade import upgrade
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
@@ -139,5 +140,6 @@ cluster = Group(
     config,
     upgrade,
     undo_clean,
+    rewind_time,
     reset,
 )

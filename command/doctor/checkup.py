@@ -266,6 +266,10 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
     "KEY_MISSING": ("failed", "give it the encryption key that the cluster uses: see quorumlog key ls"),
     "KEY_NOT_SHARED": ("failed", "encryption begins when every member runs with the key: quorumlog key ls"),
     "KEY_ROTATION_DUE": ("warning", "rotate the encryption key: quorumlog key new, then quorumlog key use"),
+    "LOG_TIME_AHEAD": (
+        "failed",
+        "append times stand still: correct the clocks, then run quorumlog cluster rewind-time",
+    ),
     "OVERLOADED": (
         "warning",
         "messages arrive late: give the node more processor time, or move other programs away",

@@ -149,6 +149,14 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "It has used a quarter of the encryptions that are safe with one key.",
     ),
     Alert(
+        "QuorumlogLogTimeAhead",
+        "warning",
+        'max by (cluster) (quorumlog_alarm{alarm="log_time_ahead"}) == 1',
+        "5m",
+        "The log's time is ahead of the clocks",
+        "New records of {{ $labels.cluster }} get an append time in the future, and do not expire by age.",
+    ),
+    Alert(
         "QuorumlogLeaderChanges",
         "warning",
         "max by (cluster) (increase(quorumlog_leader_changes_total[15m])) > 3",

@@ -108,6 +108,15 @@ groups:
           summary: The encryption key is due for rotation
           description: It has used a quarter of the encryptions that are safe with one key.
           runbook: 'docs/runbooks.md#quorumlogkeyrotationdue'
+      - alert: QuorumlogLogTimeAhead
+        expr: 'max by (cluster) (quorumlog_alarm{alarm="log_time_ahead"}) == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The log''s time is ahead of the clocks'
+          description: 'New records of {{ $labels.cluster }} get an append time in the future, and do not expire by age.'
+          runbook: 'docs/runbooks.md#quorumloglogtimeahead'
       - alert: QuorumlogLeaderChanges
         expr: 'max by (cluster) (increase(quorumlog_leader_changes_total[15m])) > 3'
         labels:

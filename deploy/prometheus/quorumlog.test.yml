@@ -84,6 +84,14 @@ tests:
       - {eval_time: 5m, expr: *firing}
       - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogKeyRotationDue", cluster="orders"}', value: 1}]}
       - {eval_time: 16m, expr: *firing}
+  - name: QuorumlogLogTimeAhead
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_alarm{cluster="orders", instance="n1", alarm="log_time_ahead"}', values: '0x4 1x9 0x9'}
+    promql_expr_test:
+      - {eval_time: 9m, expr: *firing}
+      - {eval_time: 11m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogLogTimeAhead", cluster="orders"}', value: 1}]}
+      - {eval_time: 16m, expr: *firing}
   - name: QuorumlogLeaderChanges
     interval: 1m
     input_series:

@@ -77,6 +77,10 @@ class Archives(Part):
                 before=present.before._replace(archived_ms=context.time_ms)
             )
 
+    def rewind_time(self, context: Context) -> None:
+        """See Part."""
+        self.topics.update({key: _rewound(each, context.time_ms) for key, each in self.topics.items()})
+
     def save(self) -> Saved:
         """See Part."""
         return partial(_write, dict(self.topics))
@@ -182,6 +186,15 @@ def _moved(archived: ArchivedTopic, change: entry_pb2.ArchiveTopic | entry_pb2.U
         redacted_through=change.redacted_through,
         dirty_bytes=change.dirty_bytes,
         dirty_since_ms=change.dirty_since_ms,
+    )
+
+
+def _rewound(archived: ArchivedTopic, time_ms: int) -> ArchivedTopic:
+    return archived._replace(
+        alone_since_ms=min(archived.alone_since_ms, time_ms),
+        archived_ms=min(archived.archived_ms, time_ms),
+        dirty_since_ms=min(archived.dirty_since_ms, time_ms),
+        before=archived.before and _rewound(archived.before, time_ms),
     )
 
 

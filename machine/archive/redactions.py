@@ -116,6 +116,10 @@ class Redactions(Part):
         self.deleted_before = context.raft_index
         self.deleted_ms = self.deleted_ms or context.time_ms
 
+    def rewind_time(self, context: Context) -> None:
+        """See Part."""
+        self.deleted_ms = min(self.deleted_ms, context.time_ms)
+
     def save(self) -> Saved:
         """See Part."""
         return partial(_write, dict(self.topics), self.deleted_before, self.deleted_ms)

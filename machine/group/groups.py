@@ -143,6 +143,12 @@ class Groups(Part):
             if group.topics.pop(topic_id, None) is not None or is_for_dead:
                 self.change(group)
 
+    def rewind_time(self, context: Context) -> None:
+        """See Part."""
+        for group in self:
+            if group.emptied_ms > context.time_ms:
+                group.emptied_ms, group.frozen = context.time_ms, None
+
     def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """See Part: an offset whose record is gone moves to the first one there is, or the group stops."""
         topics = list(filter(None, map(self._topics.with_id, dict.fromkeys(topic_ids))))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import NamedTuple, TypeAlias
 
@@ -107,6 +107,16 @@ class Producer:
         """When it was used last."""
         newest = max((each.recent[-1].time_ms for each in self.streams.values() if each.recent), default=0)
         return max(self.opened_ms, newest, self.last.time_ms if self.last is not None else 0)
+
+    def rewind_time(self, time_ms: int) -> None:
+        """Lower all its times to at most `time_ms`."""
+        self.opened_ms = min(self.opened_ms, time_ms)
+        if self.last is not None:
+            self.last = self.last._replace(time_ms=min(self.last.time_ms, time_ms))
+        for key, stream in self.streams.items():
+            recent = tuple(replace(each, time_ms=min(each.time_ms, time_ms)) for each in stream.recent)
+            self.streams[key] = stream._replace(recent=recent)
+        self.frozen = None
 
     def freeze(self) -> FrozenProducer:
         """Return it as it is now."""

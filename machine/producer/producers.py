@@ -177,6 +177,12 @@ class Producers(Part):
                 self._count_streams(producer, -len(gone))
                 producer.frozen = None
 
+    def rewind_time(self, context: Context) -> None:
+        """See Part."""
+        for producer in self._by_id.values():
+            if producer.used_ms > context.time_ms:
+                producer.rewind_time(context.time_ms)
+
     # Bounds -----------------------------------------------------------------------------------
 
     def end_command(self) -> None:

@@ -78,7 +78,7 @@ class _Term:
         self._busy: frozenset[int] = frozenset()  # the topics of that round
         self._compacted_at = self._moved_at = 0
         self._failures: dict[int, tuple[str, float]] = {}  # by topic id: why, and when to try again
-        self._blocked_since: float | None = None
+        self._blocked: tuple[float, float] | None = None  # for how long, and as of when
         self._alarm = ""
         self._passes = self._loop.create_task(self._repeat())
 
@@ -222,10 +222,15 @@ class _Term:
             logger.warning("cleaner: %s", self._failures[min(failures)][0])
 
     def _report(self, blockers: Sequence[str]) -> None:
-        """Raise the alarm when something has blocked the cleaner for a while. It names the first cause."""
+        """Raise the alarm when something has blocked the cleaner for a while. It names the first cause.
+
+        At most the longest pause counts between two passes: a process that stood still was not blocked.
+        """
         now_s = self._loop.time()
-        self._blocked_since = (self._blocked_since or now_s) if blockers else None
-        is_due = self._blocked_since is not None and now_s - self._blocked_since >= BLOCKED_S
+        blocked_s, since_s = self._blocked or (0.0, now_s)
+        blocked_s += min(now_s - since_s, _SHARE * PAUSE_S)
+        self._blocked = (blocked_s, now_s) if blockers else None
+        is_due = bool(blockers) and blocked_s >= BLOCKED_S
         alarm = f"{Alarm.CLEANER_BLOCKED} {' '.join(blockers[0].split())[:300]}" if is_due else ""
         if alarm != self._alarm:
             if self._alarm:

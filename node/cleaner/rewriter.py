@@ -104,6 +104,7 @@ class Rewriter:
                     key_id=self._machine.current_key.key_id or 0,  # never a key that the log has not named
                     young_after_ms=compaction.young_after_ms,
                     keep_free_bytes=keep_free_bytes,
+                    rewinds=tuple(self._machine.clock_changes.rewinds),
                 )
 
     def _segments(self, archived: ArchivedTopic, layout: Layout) -> tuple[int, ...]:

@@ -22,6 +22,8 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.storage.archive.archive import archive_file
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.errors import Damaged, NotHere, OutOfLog
+from quorumlog.storage.rewinds import rewound_ms
+from quorumlog.storage.view import SealedView
 
 # Bounds of `Facts.front`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
 FRONT_SEGMENTS: Final = 256
@@ -40,6 +42,7 @@ class Survey:
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._log = raft_group.log
+        self._rewinds = tuple(self._machine.clock_changes.rewinds)  # that the remembered times follow
         self._segments: dict[int, Segment] = {}  # the last front, by base
         self._usage: dict[int, Usage] = {}  # by base
         self._usage_base = 0  # the next one to renew
@@ -52,6 +55,8 @@ class Survey:
         """Return the facts, without those of limits: see `look_at_limits`."""
         machine, log, now_ms = self._machine, self._log, self._consensus.retention_time_ms
         self.problems = []
+        if self._rewinds != (rewinds := tuple(machine.clock_changes.rewinds)):
+            self._rewinds, self._segments, self._files, self._backlogs = rewinds, {}, {}, {}
         bases = log.bases
         first = bisect_left(bases, machine.log_start, hi=len(bases) - 1)
         facts = Facts(
@@ -106,6 +111,11 @@ class Survey:
         if redactions.deleted_before and redactions.deleted_ms <= deleted_before_ms:
             yield redactions.deleted_before
 
+    def _times(self, view: SealedView) -> tuple[int, int]:
+        """Return the first and last append time of a file. One that spans a rewind was written after it."""
+        first_ms, last_ms, index = view.first_append_time_ms, view.last_append_time_ms, view.next_base - 1
+        return rewound_ms(self._rewinds, index, first_ms), rewound_ms(self._rewinds, index, last_ms)
+
     # Segments
 
     async def _front(self, bases: Sequence[int]) -> list[Segment]:
@@ -139,7 +149,7 @@ class Survey:
         except Damaged as damage:
             self.problems.append(f"{damage.file} is corrupt")
             return None
-        times = view.first_append_time_ms, view.last_append_time_ms
+        times = self._times(view)
         return Segment(base, view.next_base, self._log.size_of(base), *times, runs, view.is_before_state)
 
     async def _renewed_usage(self, bases: Sequence[int]) -> list[Usage]:
@@ -210,8 +220,9 @@ class Survey:
 
     async def _intact_files(self, facts: Facts) -> dict[int, File]:
         archive = self._log.archive
-        for sum_ in self._files.keys() - archive.here:
-            del self._files[sum_], self._origins[sum_]
+        for sum_ in self._origins.keys() - archive.here:
+            self._files.pop(sum_, None)
+            del self._origins[sum_]
         for topic in facts.topics.values():
             for archived in filter(None, (topic.archived, topic.archived.before)):
                 for sum_, size in zip(archived.files, archived.sizes, strict=True):
@@ -227,7 +238,7 @@ class Survey:
     def _file(self, sum_: int, size: int) -> File:
         view = self._log.archive.open(sum_).view
         ends = tuple(end for _, end in view.partitions())
-        return File(sum_, size, ends, view.first_append_time_ms, view.last_append_time_ms, view.next_base)
+        return File(sum_, size, ends, *self._times(view), view.next_base)
 
     async def _add_backlogs(self, facts: Facts) -> None:
         """Count what compacted topics have got. Each segment is opened once for all of them."""
@@ -254,11 +265,12 @@ class Survey:
         if not self._log.has_view(base):
             return
         view = self._log.open_view(base)
+        first_ms, last_ms = self._times(view)
         for topic in topics:
-            if view.last_append_time_ms <= now_ms - topic.settings.min_compaction_lag_ms:
+            if last_ms <= now_ms - topic.settings.min_compaction_lag_ms:
                 assert topic.backlog is not None
                 size = sum(view.body_bytes(topic.topic_id, each) for each in range(len(topic.starts)))
-                since_ms = topic.backlog.since_ms or (view.first_append_time_ms if size else 0)
+                since_ms = topic.backlog.since_ms or (first_ms if size else 0)
                 topic.backlog = Backlog(view.next_base, topic.backlog.size + size, since_ms)
                 yield topic
 

@@ -14,7 +14,7 @@ flight, waiting for a retry or delayed, and from an append or a settle until the
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from typing import Final, NamedTuple
 
@@ -259,10 +259,10 @@ class Dispatcher:
         settings = self.group.settings
         return not settings.max_age_ms and settings.paused_for_ms in (0, FOR_EVER_MS)
 
-    def make_up(self, now_ms: int, now_s: float) -> None:
+    def make_up(self, since_ms: Callable[[int], int], now_s: float) -> None:
         """See QueuePartition."""
         for partition in self._active.values():
-            partition.make_up(now_ms, now_s)
+            partition.make_up(since_ms, now_s)
 
     def is_pause_over(self, now_s: float) -> bool:
         """Has a pause ended that the settings still name? The breaker lifts its own."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -259,13 +259,13 @@ class QueuePartition:
                 if each.offset >= self.next_offset:
                     heapq.heappush(self._apart, each.offset)
 
-    def make_up(self, now_ms: int, now_s: float) -> None:
-        """Count the time in which earlier leaders had records wait; `now_ms`: by the retention clock."""
+    def make_up(self, since_ms: Callable[[int], int], now_s: float) -> None:
+        """Count the time in which earlier leaders had records wait; `since_ms`: see Stopwatch."""
         inherited, self._inherited = self._inherited, []
         for offset in inherited:
             failure = self._settled.failed.get(offset)
             if failure is not None and offset in self._due:
-                passed_ms = min(max(0, now_ms - failure.since_ms), failure.delay_ms)
+                passed_ms = min(since_ms(failure.since_ms), failure.delay_ms)
                 self._wait(offset, min(self._due[offset], now_s + (failure.delay_ms - passed_ms) / 1000))
 
     def close(self) -> None:

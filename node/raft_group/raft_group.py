@@ -12,6 +12,7 @@ from quorumlog.node.raft_group.backup_leases import BackupLeases
 from quorumlog.node.raft_group.encryption import Encryption
 from quorumlog.node.raft_group.freshness import Freshness
 from quorumlog.node.raft_group.reader import Reader
+from quorumlog.node.raft_group.stopwatch import Stopwatch
 from quorumlog.node.raft_group.tails import Tails
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.log import Log
@@ -38,6 +39,7 @@ class RaftGroup:
         self.freshness = Freshness(consensus, leader_wait_s)
         self.tails = Tails()
         self.backup_leases = BackupLeases(lambda: asyncio.get_running_loop().time())
+        self.stopwatch = Stopwatch(consensus, machine, lambda: self.is_current)
         self.tracer: NodeTracer | None = None  # only if this process makes spans
         self.on_appended: list[Callable[[Iterable[PartitionKey]], None]] = []  # with the changed partitions
         consensus.on_applied.append(self._on_applied)

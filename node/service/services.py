@@ -18,6 +18,7 @@ from quorumlog.node.service.appending.produce_stream import ProduceStreams
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import TransactService
 from quorumlog.node.service.call import BidirectionalMethod, ServerStreamMethod, UnaryMethod
+from quorumlog.node.service.clock_watch import ClockWatch
 from quorumlog.node.service.cluster import ClusterService, StatusSource
 from quorumlog.node.service.diagnosis import DiagnosisService
 from quorumlog.node.service.fetch import FetchService
@@ -110,6 +111,7 @@ class Services:
     keys: KeyService
     throttle: Throttle
     cleaner: Cleaner
+    clock_watch: ClockWatch
     members: MemberRouter | None
 
     @property
@@ -200,6 +202,7 @@ class Services:
         self.group_streams.stop()
         self.keys.stop()
         self.cleaner.stop()
+        self.clock_watch.stop()
 
 
 def services_of(
@@ -245,5 +248,6 @@ def services_of(
         keys=KeyService(raft_group, router, statuses, config.limits.produce_timeout_s),
         throttle=throttle,
         cleaner=Cleaner(raft_group, config.log),
+        clock_watch=ClockWatch(raft_group),
         members=members,
     )

@@ -39,7 +39,7 @@ class Machine(Protocol):
 
     @property
     def time_ms(self) -> int:
-        """The time of the newest entry that was applied: later ones are never below it."""
+        """The time of the newest entry that was applied: only a rewind lowers it."""
 
     @property
     def feature_level(self) -> int:

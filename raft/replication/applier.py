@@ -32,6 +32,7 @@ class Applier:
     ) -> None:
         """`seal` takes finished segments. `configured`: that entry holds a configuration, and was applied."""
         self.on_applied: list[Callable[[], None]] = []
+        self.on_replayed: Callable[[int], None] = lambda time_ms: None  # the log's time at this node's start
         self.waits_for_repair = False
         self._engine = site.engine
         self._journal = site.journal
@@ -44,6 +45,7 @@ class Applier:
         self._seal = seal
         self._configured = configured
         self._apply_by = math.inf  # while committed entries wait
+        self._replays_through: float = site.log.last_index  # infinite afterwards
 
     @property
     def is_behind(self) -> bool:
@@ -98,6 +100,9 @@ class Applier:
                 self._seal(sealable)
         results = self._machine.apply(frame)
         self._engine.advance_applied(index)
+        if index >= self._replays_through and self._machine.time_ms:
+            self._replays_through = math.inf
+            self.on_replayed(self._machine.time_ms)
         self._leader.policy_applied(index, self._machine.sync_policy)
         if frame.kind == layout.KIND_MEMBERSHIP:
             self._configured(index)

@@ -18,8 +18,8 @@ class ClusterClock:
 
     - If a majority of the voters agrees, that is the time: this node's own clock, if it is one of them.
     - Otherwise the time continues from the last agreement, by the monotonic clock.
-    - Before any agreement, entries get the earliest clock that is not behind the log: the log's time never
-      falls, so a time that is ahead would last.
+    - Before any agreement, entries get the earliest clock that is not behind the log: the log's time does not
+      fall by itself, so a time that is ahead would last.
     """
 
     def __init__(self, site: Site, leader: Leader) -> None:
@@ -29,6 +29,7 @@ class ClusterClock:
         self._clock = site.host.clock
         self._wall_clock_ms = site.host.wall_clock_ms
         self._offset_ms = self._wall_clock_ms() - self._clock() * 1000  # from the monotonic clock
+        self._start_offset_ms = self._offset_ms
         self._own_until = -math.inf  # until when this node's clock is taken, unless it steps
 
     def entry_ms(self) -> int:
@@ -45,12 +46,21 @@ class ClusterClock:
         held_ms = int(self._offset_ms + now_s * 1000)
         if now_s < self._own_until and abs(own_ms - held_ms) < TOLERANCE_MS:
             return own_ms
-        agreed_ms = self._agreed_ms(self._clocks(now_s, own_ms), own_ms)
+        agreed_ms = self._majority_ms(self._clocks(now_s, own_ms), own_ms)
         if agreed_ms is None:
             return held_ms
         self.has_agreed, self._offset_ms = True, agreed_ms - now_s * 1000
         self._own_until = now_s + CHECK_S if agreed_ms == own_ms else -math.inf
         return agreed_ms
+
+    def agreed_ms(self) -> int:
+        """Return `now_ms`; 0 before the first agreement."""
+        now_ms = self.now_ms()
+        return now_ms if self.has_agreed else 0
+
+    def steady_ms(self) -> int:
+        """Return `agreed_ms`, without the forward steps since this node's start."""
+        return min(self.agreed_ms(), int(self._start_offset_ms + self._clock() * 1000))
 
     def reached_ms(self) -> int | None:
         """Return the latest time that a majority of the voters has reached; None: too few have replied."""
@@ -71,7 +81,7 @@ class ClusterClock:
                 clocks.append(progress.clock_ms + int((now_s - progress.clock_read_at) * 1000))
         return sorted(clocks)
 
-    def _agreed_ms(self, clocks: list[int], own_ms: int) -> int | None:
+    def _majority_ms(self, clocks: list[int], own_ms: int) -> int | None:
         for each in (own_ms, *reversed(clocks)):
             if sum(abs(other - each) <= TOLERANCE_MS for other in clocks) >= self._majority:
                 return each

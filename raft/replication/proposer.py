@@ -37,7 +37,6 @@ class Proposer:
         self._cluster_clock = cluster_clock
         self._wake = site.host.wake
         self._transfer = transfer
-        self._entry_time_ms = 0
 
     def propose(
         self, proposal: Proposal, timeout_s: float, resolve: Callable[[Outcome], None]
@@ -90,11 +89,9 @@ class Proposer:
         return ensure(size, 1, rolls=draft.rolls or self._journal.next_rolls(size))
 
     def _draft_of(self, group: Sequence[PendingProposal], level: int) -> Draft:
-        # The clock may have been set back, or be behind an earlier leader's: the time of entries never falls.
-        self._entry_time_ms = max(self._cluster_clock.entry_ms(), self._machine.time_ms, self._entry_time_ms)
         fragments = [pending.proposal.fragment for pending in group]
         bodies = [body for pending in group for body in pending.proposal.bodies]
-        parts = tuple(entry_parts(self._entry_time_ms, level, fragments, bodies))
+        parts = tuple(entry_parts(self._cluster_clock.entry_ms(), level, fragments, bodies))
         return Draft(layout.KIND_COMMANDS, parts, any(pending.proposal.rolls for pending in group))
 
     def _landed(

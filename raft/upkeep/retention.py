@@ -46,8 +46,9 @@ class Retention:
         self._members = site.members
         self._alarms = site.alarms
         self._leader = leader
-        self._retention_clock = RetentionClock(host.clock, cluster_clock.now_ms, cluster_clock.reached_ms)
+        self.clock = RetentionClock(host.clock, cluster_clock.now_ms, cluster_clock.reached_ms)
         self.time_ms = 0  # of the retention clock, at the last look
+        self._log_time_ms = 0  # at the last look
         self._next_check = host.clock()
         self._held_up_since: float | None = None
         self._drop: Drop | None = None
@@ -64,7 +65,10 @@ class Retention:
     def tick(self, now: float) -> None:
         """Drop the segments before the agreed start."""
         self._next_check = now + CHECK_S
-        self.time_ms = self._retention_clock.now_ms()
+        if self._machine.time_ms < self._log_time_ms:
+            self.clock.rewind()
+        self._log_time_ms = self._machine.time_ms
+        self.time_ms = self.clock.now_ms()
         self._follow()
 
     def may_start_at(self, base: int) -> bool:

@@ -21,6 +21,7 @@ from quorumlog.storage.archive.thinning import thinned, without
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
 from quorumlog.storage.errors import Damaged, NoSpace, StorageError
 from quorumlog.storage.keyring import Keyring
+from quorumlog.storage.rewinds import rewound
 from quorumlog.storage.view import BatchRow
 
 _LOOK_BYTES = 1 << 20  # between two looks at the free space
@@ -102,7 +103,7 @@ class Condenser:
     def _batches(self) -> Iterator[tuple[int, BatchRow, bytes]]:
         for partition, (first, _) in enumerate(self._order.extents):
             for row, body in self._source.batches(self._order.topic_id, partition, first):
-                yield partition, row, body
+                yield partition, rewound(self._order.rewinds, row), body
 
     def _find_newest(self) -> Iterator[int]:
         newest = self._newest

@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, TypeAlias
 
 from quorumlog.storage.errors import Damaged, StorageError
+from quorumlog.storage.rewinds import rewound_ms
 from quorumlog.storage.view import BatchRow
 
 
@@ -31,10 +32,12 @@ class CondenseOrder:
     key_id: int = 0  # of the key that encrypts the result; 0: it is plain
     young_after_ms: int = 0  # batches appended later are not compacted; 0: all are
     keep_free_bytes: int = 0  # the order fails when the disk has less
+    rewinds: tuple[tuple[int, int], ...] = ()  # see rewinds.py: the result has the append times that count
 
     def compacts(self, row: BatchRow) -> bool:
         """Does the batch take part in a compaction? Otherwise it neither loses nor replaces records."""
-        return self.newest_only and not 0 < self.young_after_ms < row.append_time_ms
+        time_ms = rewound_ms(self.rewinds, row.raft_index, row.append_time_ms)
+        return self.newest_only and not 0 < self.young_after_ms < time_ms
 
     def redacted_offsets(self) -> dict[int, list[int]]:
         """Return the offsets of the redacted records, ascending, by partition."""
@@ -51,7 +54,7 @@ class CondenseOrder:
     def from_json(cls, text: str) -> CondenseOrder:
         """Read what `to_json` has written."""
         fields = _read(text)
-        for name in ("extents", "redacted"):
+        for name in ("extents", "redacted", "rewinds"):
             fields[name] = tuple((one, other) for one, other in fields[name])
         return cls(**fields)
 

@@ -131,8 +131,6 @@ class LogModel(RuleBasedStateMachine):
         self.oracle = Oracle(64 * KIB if segments else 64 * KIB * KIB)
         self._errors = BufferingHandler(1000)
         self._errors.addFilter(lambda record: record.levelno >= logging.ERROR or record.exc_info)
-        # A jump makes a moment's wait look like hours. If the alarm lasts, settle() fails.
-        self._errors.addFilter(lambda record: "CLEANER_BLOCKED" not in record.getMessage())
         logging.getLogger("quorumlog").addHandler(self._errors)
         self.world = World(file_bytes)
         self.world.run(self._open())

@@ -526,13 +526,12 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-time-that-falls",
-        path="raft/replication/proposer.py",
-        function="Proposer._draft_of",
-        before="max(self._cluster_clock.entry_ms(), self._machine.time_ms, self._entry_time_ms)",
-        after="self._cluster_clock.entry_ms()",
-        tests=("tests/raft/test_planted.py",),
+        path="machine/machine.py",
+        function="LogMachine._follow_time",
+        before="context.time_ms = max(self.time_ms, context.time_ms)",
+        after="pass",
+        tests=("tests/simulation/test_clocks.py",),
         runs=Runs("clocks"),
-        unseen={"runs": "the state machine also keeps its time from falling: a second guard"},
     ),
     Mutant(
         name="a-reader-sees-what-a-topic-lost",

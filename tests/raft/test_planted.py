@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.proto.entry import parse_entry
 from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage, PreVote, ReadIndexReply
 from quorumlog.raft.replication import snapshot_sender
 from quorumlog.raft.replication.reads import ReadOutcome
@@ -151,17 +150,6 @@ def test_a_piece_that_comes_twice_is_taken_once(cluster: Cluster, monkeypatch: p
     assert repeated == [20, 0]
     assert pieces.positions.count(0) == 1, "the state was fetched again"
     settle(cluster)
-
-
-def test_the_time_of_entries_does_not_fall_when_the_clock_is_set_back(cluster: Cluster) -> None:
-    leader = settled(cluster)
-    first = commit(cluster, leader)
-    leader.clock_ahead_s = -3600.0
-    second = commit(cluster, leader)
-    before, after = (
-        parse_entry(up(leader).log.read(index).payload())[0].time_ms for index in (first, second)
-    )
-    assert after >= before
 
 
 def test_an_entry_that_is_not_committed_is_not_held_against_a_node(cluster: Cluster) -> None:

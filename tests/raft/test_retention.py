@@ -89,7 +89,7 @@ def test_it_does_not_follow_a_jump_ahead_but_walks_towards_it() -> None:
     clocks.after(10)
     assert clocks.after(60, jump_s=HOUR_S) == pytest.approx(HOUR_S * 1000 - 6000, abs=10)
     assert clocks.after(1, jump_s=-HOUR_S) == 0
-    assert clocks.after(1, jump_s=HOUR_S) > 3_599_000
+    assert clocks.after(1, jump_s=HOUR_S) > 3_594_000  # only those six seconds are believed at once
     assert clocks.after(10 * HOUR_S) == 0  # in the end it is believed
 
 

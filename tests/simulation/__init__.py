@@ -6,6 +6,7 @@
               Nemesis    what goes wrong, and when                                  nemesis.py
               History    writes, responses, applied entries, reads, checked at once  history.py
               Protocol   rules for each message, sync and install       protocol.py, observed_log.py
+              TrueTime   delays and retention, whatever the wall clocks say     true_time.py
 
 Real are: engine, replica and pysyncobj, transport and wire, journal and log, state machine and views, the
 node's produce streams and reads, the client's core, routing table and cursor; all of the asyncio code runs on

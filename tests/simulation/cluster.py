@@ -22,6 +22,7 @@ from tests.simulation.loop import SimulatedLoop
 from tests.simulation.network import Conditions, Network
 from tests.simulation.node import Node
 from tests.simulation.process import install, stage
+from tests.simulation.true_time import TrueTime
 
 if TYPE_CHECKING:
     from quorumlog.raft.replication.proposal_set import Outcome
@@ -70,6 +71,7 @@ class Cluster:
         self.network = Network(self)
         self.network.trace_messages = traced
         self.history = History(self)
+        self.true_time = TrueTime(self)
         self.calls = Calls(self)
         Lateness(self).start()
         for name in self.names:

@@ -183,7 +183,7 @@ class History:
             self.fail(
                 f"{node.name} applied entry {frame.index}, but no node has applied {self.last_index + 1}"
             )
-        if time_ms < self._time_ms:
+        if time_ms < self._time_ms and not parse_entry(frame.payload())[0].rewinds:
             self.fail(f"time falls at entry {frame.index}: {time_ms} after {self._time_ms}")
         self._time_ms = time_ms
         self.last_index = frame.index
@@ -312,6 +312,8 @@ class History:
                 partition = self.partitions.setdefault((topic.topic_id, number), Partition())
                 if start > max(0, len(partition.values) - kept):
                     self.fail(f"entry {index}: records from {start} on stay of {len(partition.values)}")
+                for value in partition.values[partition.start_at(index) : start]:
+                    self._cluster.true_time.deleted(value)
                 partition.starts.append(max(start, partition.start_at(index)))
                 partition.start_indexes.append(index)
 
@@ -375,6 +377,7 @@ class History:
 
     def sends(self, value: bytes) -> None:
         self.sent.add(value)
+        self._cluster.true_time.sends(value)
 
     def acknowledged(self, values: Sequence[bytes], result: BatchMetadata) -> None:
         """A batch's records were acknowledged."""

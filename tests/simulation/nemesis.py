@@ -23,6 +23,7 @@ from quorumlog.raft.base.errors import EXIT_SYNC_FAILED
 from tests.simulation.network import End
 from tests.simulation.node import EXIT_OTHER, LOSSES, SPARED, Node
 from tests.simulation.operations import Operator
+from tests.simulation.true_time import STEPS_S
 from tests.support.simulated_disk import UNLIMITED
 
 if TYPE_CHECKING:
@@ -66,7 +67,14 @@ MIXES: Final[Mapping[str, Weights]] = {
     "late": {"half-open": 5, "break": 3, "lag": 3, "pause": 2, "slow-link": 2},
     "pauses": {"pause": 4, "sleepwalk": 3, "isolate-leader": 1, "slow-disk": 2, "kill": 1},
     "restarts": {"restart-all": 3, "stop": 3, "stop-all": 1, "kill": 1},
-    "clocks": {"clock-jump": 5, "kill": 1, "isolate-leader": 1, "break": 1},
+    "clocks": {
+        "clock-step": 5,
+        "clocks-corrected": 2,
+        "kill": 0.5,
+        "restart-all": 0.5,
+        "transfer": 1,
+        "isolate-leader": 1,
+    },
     "exile": {"exile-leader": 3, "power": 1, "break": 0.5},
     "clean": {"isolate-leader": 2, "exile-node": 1, "kill": 3, "power": 2, "transfer": 1, "kill-in-step": 1},
     "compact": {
@@ -770,7 +778,21 @@ class Nemesis:
 
     def _do_clock_jump(self) -> bool:
         node = self._node()
-        node.wall_offset_s += self.random.choice((-3600.0, 3600.0, self.random.uniform(-0.2, 0.2), -30.0))
+        step_s = self.random.choice((-3600.0, 3600.0, self.random.uniform(-0.2, 0.2), -30.0))
+        self.cluster.true_time.set_clocks([node], node.wall_offset_s + step_s)
+        return True
+
+    def _do_clock_step(self) -> bool:
+        """In a third of the seeds only the clocks of one minority go wrong; otherwise those of any nodes."""
+        nodes = list(self.cluster.nodes.values())
+        if self.cluster.seed % 3 == 0 and len(nodes) > 2:
+            nodes = nodes[: (len(nodes) - 1) // 2]
+        stepped = self.random.sample(nodes, self.random.randint(1, len(nodes)))
+        self.cluster.true_time.set_clocks(stepped, self.random.choice(STEPS_S))
+        return True
+
+    def _do_clocks_corrected(self) -> bool:
+        self.cluster.true_time.correct_clocks()
         return True
 
 

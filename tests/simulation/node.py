@@ -233,6 +233,7 @@ class Node:
     def start(self) -> bool:
         """Start the process. False: it ended at once, as `exit_code` says."""
         assert self.process is None
+        self.cluster.true_time.started()
         self.life += 1
         self.is_stopping = False
         self.powered = True

@@ -4,7 +4,7 @@ Q1   a record is done only if a consumer said so, or if it is in the dead letter
 Q2   no record is tried more often than the queue allows                                QueueWorkers
 Q4   results that are written together with the end of a record are there once          History.sent
 Q6   a dead letter is there once, with its bytes                                        QueueHistory
-Q9   a delayed job comes at its time or later, and ends                                 QueueWorkers
+Q9   a delayed job comes at its time or later, and ends                                 TrueTime
 Q10  what was given out before a seek settles nothing after it                          QueueHistory
 """
 
@@ -65,9 +65,10 @@ class QueueWorkers(Workers):
             if not self._is_working:
                 return
             delay_s = program.random.choice((0.5, 1.0, 3.0, 10.0))
-            due_ms = int((self._cluster.events.now + delay_s) * 1000)
+            value = b"@%d/%d" % (number, delay_s * 1000)
+            self._cluster.true_time.sends(value)
             with contextlib.suppress(QuorumlogError):
-                await queue.send(b"@%d/%d" % (number, due_ms), delay=f"{delay_s}s")
+                await queue.send(value, delay=f"{delay_s}s")
                 if not number:
                     await program.client.configure_group(QUEUE, handler_timeout_ms=_HANDLER_TIMEOUT_MS)
 
@@ -92,10 +93,8 @@ class QueueWorkers(Workers):
     async def _do(self, program: Program, job: AsyncJob[bytes, bytes]) -> None:
         draw = program.random
         value = job.value or b""
-        if value.startswith(b"@") and not any(node.wall_offset_s for node in self._cluster.nodes.values()):
-            early_ms = int(value.rpartition(b"/")[2]) - self._cluster.events.now * 1000
-            if early_ms > 0:
-                self._cluster.fail(f"{program.name}: {job!r} comes {early_ms:.0f} ms before its time")
+        if value.startswith(b"@"):
+            self._cluster.true_time.delivered(value, int(value.rpartition(b"/")[2]) / 1000)
         if job.attempt > MAX_ATTEMPTS:
             self._cluster.fail(f"{program.name}: {job!r}: at most {MAX_ATTEMPTS}")
         if self._is_working:

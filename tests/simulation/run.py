@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import sys
 import time
@@ -124,6 +125,9 @@ class Run:
             snapshot_sender.PIECE_BYTES = draw.choice((32, 128))
         if self.mix == "retries":  # bursts fill a producer's window
             cluster.batch_bytes, cluster.burst_count = 1, 8
+        if self.mix == "clocks":  # the limit is the log's for even seeds, and the topic's for odd ones
+            cluster.true_time.age_s = draw.choice((5.0, 10.0))
+            cluster.retention = RetentionLimits(age_s=None if cluster.seed % 2 else cluster.true_time.age_s)
         if self.mix == "clean":
             replay_bytes = draw.choice((0, 2_000, 20_000))
             reclaim_within_s = 2.0 if cluster.seed % 4 == 1 else DAY_S
@@ -136,6 +140,8 @@ class Run:
         try:
             self._live()
             self._heal()
+            if self.mix == "clocks":
+                self._rewind()
             Audit(self.cluster, TOPIC).check()
         except Violation as violation:
             self.outcome.violation = str(violation)
@@ -157,7 +163,7 @@ class Run:
         self._create_topic(RESULTS, 1)
         self._create_topic(DEAD, 1)
         rate = math.exp(draw.uniform(math.log(0.5), math.log(4.0)))
-        if self.mix == "exile":
+        if self.mix in ("exile", "clocks"):
             rate /= 3
         for number in range(draw.choice((1, 2, 3))):
             size = draw.choice((0, 100, 100, 2000, 20_000))
@@ -172,12 +178,14 @@ class Run:
             self._consumers.append(Consumer(cluster, "slow", TOPIC, 0, "committed", draw.choice((2.0, 6.0))))
             if draw.random() < 0.5:
                 self._censors = [Censor(cluster, TOPIC, draw.choice((1.0, 10.0)))]
-        if draw.random() < 0.5:
+        if self.mix != "clocks" and draw.random() < 0.5:
             self._transacting = [
                 Teller(cluster, "teller", TOPIC, partitions, rate),
                 Relay(cluster, "relay", TOPIC, partitions, rate),
             ]
-        if draw.random() < 0.5 and not cluster.history.keys:  # groups have to see every record
+        if self.mix == "clocks":
+            self._workers = [QueueWorkers(cluster, TOPIC, partitions, 1, 8.0)]
+        elif draw.random() < 0.5 and not cluster.history.keys:  # groups have to see every record
             kinds = draw.choice(
                 ((Workers,), (Processors,), (QueueWorkers,), (Workers, Processors), (Workers, QueueWorkers))
             )
@@ -197,6 +205,8 @@ class Run:
             request.settings.min_compaction_lag_ms = self._random.choice((0, 0, 2_000))
         if self.cluster.history.kept_records:
             request.settings.retention_records = self.cluster.history.kept_records
+        if self.mix == "clocks" and self.cluster.seed % 2:
+            request.settings.retention_ms = int(self.cluster.true_time.age_s * 1000)
 
         async def create() -> None:
             while True:
@@ -254,6 +264,23 @@ class Run:
         if self._rotator is not None:
             self._rotator.retire_keys(LEVEL_WITHIN_S)
 
+    def _rewind(self) -> None:
+        """Follow the runbook for a log whose time is ahead. Then a topic's records have to expire."""
+        cluster = self.cluster
+        cluster.true_time.correct_clocks()
+        cluster.run(2.0)  # until the leader has heard all clocks
+        rewind(cluster)
+        if cluster.seed % 2:
+            topic_id, history = cluster.history.topics[TOPIC], cluster.history
+            partitions = [each for place, each in history.partitions.items() if place[0] == topic_id]
+            # Retention is late by as long as the clocks were behind.
+            cluster.run_until(
+                lambda: all(each.start_at(history.last_index) == len(each.values) for each in partitions),
+                cluster.events.now - 1000.0 + LEVEL_WITHIN_S,
+            )
+        cluster.run_until(cluster.converged, LEVEL_WITHIN_S)
+        self.nemesis.faults["judged-after-a-step"] = cluster.true_time.judged
+
     def _sum_up(self, cpu_s: float) -> None:
         cluster, outcome = self.cluster, self.outcome
         outcome.cpu_s = cpu_s
@@ -266,6 +293,21 @@ class Run:
         if hasattr(self, "nemesis"):
             outcome.faults = self.nemesis.faults
         cluster.close()
+
+
+def rewind(cluster: Cluster) -> None:
+    """Set the log's time back to the cluster's clock."""
+    admin = Client(cluster, "rewinder")
+    request = service_pb2.SetSettingRequest(key="log.time", value="now").SerializeToString()
+
+    async def call() -> None:
+        while True:
+            with contextlib.suppress(QuorumlogError):
+                await admin.call("SetSetting", request, 5.0, write=True)
+                return
+            await asyncio.sleep(0.1)
+
+    cluster.run_until(admin.loop.spawn(call()).done, LEVEL_WITHIN_S)
 
 
 class Audit:

@@ -73,7 +73,7 @@ def look_at_retention(log: Log, expected: int = 1) -> None:
 
     site: Any = SimpleNamespace(
         log=log,
-        machine=SimpleNamespace(log_start=3),
+        machine=SimpleNamespace(log_start=3, time_ms=0),
         config=SimpleNamespace(node_id="n1"),
         members=SimpleNamespace(current=SimpleNamespace(voters=frozenset({"n1"}))),
         host=SimpleNamespace(seal_worker=Worker(), clock=lambda: 1.0, wall_clock_ms=lambda: 0),

@@ -288,6 +288,8 @@ class LocalConsensus:
         """See ReplicatedLog."""
         return time.time_ns() // 1_000_000 if self.is_leader else 0
 
+    cluster_time_ms = steady_time_ms = retention_time_ms
+
     @property
     def leader_client_address(self) -> str | None:
         """See ReplicatedLog."""
@@ -344,7 +346,7 @@ class LocalConsensus:
     def _commit(self) -> None:
         waiting, self._waiting = self._waiting, []
         for group in _groups(waiting):
-            now_ms = max(time.time_ns() // 1_000_000, self.machine.time_ms)
+            now_ms = time.time_ns() // 1_000_000
             prefix = now_ms, self.machine.feature_level or self.machine.newest_feature_level
             fragments = [proposal.fragment for proposal, _ in group]
             bodies = [body for proposal, _ in group for body in proposal.bodies]

@@ -224,7 +224,7 @@ class QueueKeeper:
                     self._expire(dispatcher, now_s)
                 if settles:
                     self._settle_overdue(dispatcher, now_s)
-                    lanes.move_on(dispatcher, now_s)
+                    lanes.move_on(dispatcher)
                 if not self._hand_out(dispatcher, now_s):
                     self._due[group_id] = 0.0
                 elif (next_s := dispatcher.next_s(now_s)) < float("inf"):
@@ -334,7 +334,7 @@ class QueueKeeper:
         """Settle what is too old; waits that have begun under another leader do not begin again."""
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
-            dispatcher.make_up(now_ms, now_s)
+            dispatcher.make_up(self._raft_group.stopwatch.since_time_ms, now_s)
         before_ms = now_ms - group.settings.max_age_ms
         if not group.settings.max_age_ms or before_ms <= 0 or dispatcher.is_asking(now_s):
             return

@@ -2,8 +2,7 @@
 
 The copy and the end of the job where it waited are one command, so it is in one place at any moment.
 
-What counts is the retention clock, which follows most of the voters: one wrong clock makes no job come early.
-Jobs that came while the leader's clock was ahead begin to wait when the first of them is at the head.
+A wait is elapsed time, whatever the wall clocks do: see raft_group/stopwatch.py.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from quorumlog.machine.topics import Topic
 from quorumlog.node.coordinator.dispatcher import Dispatcher
@@ -27,18 +26,6 @@ from quorumlog.storage.view import BatchRow
 logger = logging.getLogger(__name__)
 
 _PROPOSAL_S: Final = 10.0
-_BEHIND_MS: Final = 5_000  # the retention clock may be: it is read once a second, and follows most voters
-
-
-class _Anchor(NamedTuple):
-    """What a clock that is ahead said when this leader first saw a job of that time at the head of a lane."""
-
-    append_time_ms: int
-    seen_ms: int
-
-    def began_ms(self, append_time_ms: int) -> int:
-        """Return when a later job of the same clock was appended."""
-        return self.seen_ms + append_time_ms - self.append_time_ms
 
 
 class Lanes:
@@ -55,30 +42,20 @@ class Lanes:
         self._machine = raft_group.machine
         self._settler = settler
         self._do = do
-        self._anchors: dict[Where, _Anchor] = {}
         self._moving: dict[Where, asyncio.Task[None]] = {}
-        self._clock = 0, 0.0  # the retention clock, and when it was read
 
-    def move_on(self, dispatcher: Dispatcher, now_s: float) -> None:
+    def move_on(self, dispatcher: Dispatcher) -> None:
         """Begin to move the jobs of a queue whose time has come."""
-        now_ms = self._now_ms(now_s)
         topic = self._machine.topics.named(topic_of(dispatcher.group.group_id))
-        if topic is None or not now_ms:
+        if topic is None:
             return
         for lane in range(1, PARTITIONS):
             try:
-                self._look_at(dispatcher, topic, lane, now_ms)
+                self._look_at(dispatcher, topic, lane)
             except (Damaged, NotHere) as error:
                 logger.warning("%s/%d: jobs wait there: %s", topic.name, lane, error)
 
-    def _now_ms(self, now_s: float) -> int:
-        """Return the time; the retention clock is read once a second."""
-        read_ms = self._raft_group.consensus.retention_time_ms
-        if read_ms != self._clock[0]:
-            self._clock = read_ms, now_s
-        return read_ms + int((now_s - self._clock[1]) * 1000) if read_ms else 0
-
-    def _look_at(self, dispatcher: Dispatcher, topic: Topic, lane: int, now_ms: int) -> None:
+    def _look_at(self, dispatcher: Dispatcher, topic: Topic, lane: int) -> None:
         partition = dispatcher.partitions.get((topic.topic_id, lane))
         if partition is None:  # the queue has no place there yet
             return
@@ -87,24 +64,19 @@ class Lanes:
         if where in self._moving or offset >= topic.partitions[lane].next_offset:
             return
         head = self._machine.views.rows(topic.topic_id, lane, offset, 0, 1)
-        if not head or self._left_ms(where, head[0][1], now_ms) is not None:
-            task = self._moving[where] = self._do(self._move(where, topic, offset, now_ms))
+        if not head or self._left_ms(where, head[0][1]) is not None:
+            task = self._moving[where] = self._do(self._move(where, topic, offset))
             task.add_done_callback(lambda _: self._moving.pop(where))
 
-    def _left_ms(self, where: Where, row: BatchRow, now_ms: int) -> int | None:
+    def _left_ms(self, where: Where, row: BatchRow) -> int | None:
         """Return how long the job at the head has to wait after its stay; None: the stay is not over."""
-        began_ms = row.append_time_ms
-        if began_ms > now_ms + _BEHIND_MS:  # the clock of the leader of that time was ahead
-            anchor = self._anchors.get(where)
-            if anchor is None or anchor.began_ms(began_ms) > now_ms:
-                anchor = self._anchors[where] = _Anchor(began_ms, now_ms)
-            began_ms = anchor.began_ms(began_ms) + _BEHIND_MS  # rather late than early
+        waited_ms = self._raft_group.stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
         wait_ms = row.last_timestamp_ms - row.first_timestamp_ms
-        if now_ms < began_ms + stay_ms(where.place[1], wait_ms):
+        if waited_ms < stay_ms(where.place[1], wait_ms):
             return None
-        return max(0, began_ms + wait_ms - now_ms)
+        return max(0, wait_ms - waited_ms)
 
-    async def _move(self, where: Where, topic: Topic, offset: int, now_ms: int) -> None:
+    async def _move(self, where: Where, topic: Topic, offset: int) -> None:
         """Move the jobs at the head of a lane. Raises Refusal, Damaged, raft.errors."""
         reader = self._raft_group.reader
         selected = reader.select(Place(topic, where.place[1]), offset, DEFAULT_BYTES)
@@ -112,7 +84,7 @@ class Lanes:
         fetched = {each.base_offset: each for each in service_pb2.FetchResponse.FromString(message).batches}
         moves, gaps = [], [(offset, selected.gap_end)]  # gaps: of redacted jobs
         for _, row in selected.located:
-            left_ms = self._left_ms(where, row, now_ms)
+            left_ms = self._left_ms(where, row)
             if left_ms is None:
                 break
             if row.base_offset in fetched:

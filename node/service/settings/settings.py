@@ -17,6 +17,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import raft_index_after, token_at
 from quorumlog.node.service.call import Call, deadline_of, parse
+from quorumlog.node.service.clock_watch import rewind
 from quorumlog.node.service.rights import audit_request
 from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
@@ -24,6 +25,7 @@ from quorumlog.proto.protocol import Method
 from quorumlog.proto.reason import Reason
 
 SYNC: Final = "log.sync"
+REWIND: Final = "log.time", "now"  # key and value that set the log's time back to the cluster's clock
 LIMITS: Final[Mapping[str, entry_pb2.LogLimit]] = {
     "log.retention_bytes": entry_pb2.LOG_RETENTION_BYTES,
     "log.retention_age": entry_pb2.LOG_RETENTION_AGE_MS,
@@ -55,10 +57,14 @@ class SettingsService:
         """Replicate a setting."""
         request = parse(service_pb2.SetSettingRequest, raw)
         audit_request(call.caller, request)
-        operation = self._operation(request.key, request.value)
+        is_rewind = (request.key, request.value) == REWIND
+        operation = None if is_rewind else self._operation(request.key, request.value)
 
         async def apply(left_s: float) -> bytes:
-            committed, _ = await run_alone(self._raft_group, operation, left_s)
+            if operation is None:
+                committed = await rewind(self._raft_group, left_s)
+            else:
+                committed, _ = await run_alone(self._raft_group, operation, left_s)
             token = token_at(self._machine, committed.index)
             return service_pb2.SetSettingResponse(token=token).SerializeToString()
 

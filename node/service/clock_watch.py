@@ -1,0 +1,97 @@
+"""ClockWatch: compares the cluster's clock with the log's time and with elapsed time, at the leader.
+
+- A forward step is recorded in the log: a process that starts later must not take it for time that passed.
+- If the log's time is ahead, it raises an alarm. Only an operator rewinds the log, since the clocks may be
+  the ones that are wrong, and a rewind would then make every record look old.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+from quorumlog.machine.clock_changes import CLOCK_LEVEL
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.stopwatch import monotonic_ms
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.reason import Reason
+from quorumlog.raft.base.alarms import Alarm
+from quorumlog.raft.base.errors import RaftError
+from quorumlog.raft.base.proposal import Committed, Proposal
+from quorumlog.raft.base.status import Role
+
+logger = logging.getLogger(__name__)
+
+LOOK_S: Final = 0.5
+STEP_MS_MIN: Final = 2_000  # clocks that agree may differ by a second in either direction
+AHEAD_MS_MAX: Final = 60_000  # a smaller lead ends before anyone could react
+_PROPOSAL_S: Final = 5.0
+
+
+class ClockWatch:
+    """See the module."""
+
+    def __init__(self, raft_group: RaftGroup) -> None:
+        self._consensus = raft_group.consensus
+        self._machine = raft_group.machine
+        self._stopwatch = raft_group.stopwatch
+        self._task: asyncio.Task[None] | None = None
+        self._consensus.on_role.append(self._on_role)
+
+    def stop(self) -> None:
+        """Stop watching."""
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+            self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
+
+    def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
+        self.stop()
+        if role is Role.LEADER:
+            self._task = asyncio.create_task(self._watch(self._stopwatch.apply_times.offset_ms))
+
+    async def _watch(self, offset_ms: float) -> None:
+        """`offset_ms`: the log's time less the monotonic time, under the previous leader."""
+        while True:
+            if now_ms := self._consensus.cluster_time_ms:
+                ahead_ms = self._machine.time_ms - now_ms
+                problem = f"the log's time is {ahead_ms // 1000:,} s ahead of the cluster's clock"
+                self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, problem if ahead_ms > AHEAD_MS_MAX else "")
+                present_ms = now_ms - monotonic_ms()
+                if present_ms - offset_ms < STEP_MS_MIN or await self._record(int(present_ms - offset_ms)):
+                    offset_ms = present_ms
+            await asyncio.sleep(LOOK_S if self._consensus.is_leader else LOOK_S / 10)
+
+    async def _record(self, step_ms: int) -> bool:
+        """Record a step if the feature level allows it. False: try again."""
+        if self._machine.feature_level >= CLOCK_LEVEL:
+            try:
+                await self._consensus.propose(_proposal(entry_pb2.EntryHeader(step_ms=step_ms)), _PROPOSAL_S)
+            except RaftError as error:
+                logger.debug("a step of the clock is not recorded: %s", error)
+                return False
+        logger.warning("the cluster's clock has stepped forward by up to %d s", step_ms // 1000)
+        return True
+
+
+async def rewind(raft_group: RaftGroup, timeout_s: float) -> Committed:
+    """Set the log's time back to the cluster's clock, if it is ahead. Raises Refusal, raft.errors."""
+    consensus, level = raft_group.consensus, raft_group.machine.feature_level
+    if 0 < level < CLOCK_LEVEL:
+        problem = f"the log is of feature level {level}, and a rewind needs {CLOCK_LEVEL}"
+        advice = "run `quorumlog cluster upgrade`; for an embedded log, call log.upgrade()"
+        raise Refusal(Reason.UNSUPPORTED, f"{problem}: {advice}")
+    if not consensus.cluster_time_ms:
+        raise Refusal(
+            Reason.BUSY, "the clocks of a majority do not agree: start all nodes, and set their clocks"
+        )
+    return await consensus.propose(_proposal(entry_pb2.EntryHeader(rewinds=True)), timeout_s)
+
+
+def _proposal(header: entry_pb2.EntryHeader) -> Proposal:
+    """Return the proposal of an empty command, whose entry has these fields in its header."""
+    header.commands.add()
+    fragment = header.SerializeToString()
+    return Proposal(fragment, solo=True, feature_level=CLOCK_LEVEL, rolls=header.rewinds, is_urgent=True)

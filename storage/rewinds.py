@@ -1,0 +1,28 @@
+"""Rewinds: the entries that set the log's time back, and what they mean for the append times before them.
+
+Files never change, so a batch keeps the time that it was stored with. It is read with the time of the next
+rewind if that is earlier. A batch was appended before that rewind, so it never appears older than it is, and
+append times as they are read never fall.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeAlias
+
+from quorumlog.storage.view import BatchRow
+
+# Raft index and time of each rewind; both ascend. A rewind is the first entry of its segment.
+Rewinds: TypeAlias = Sequence[tuple[int, int]]
+
+
+def rewound_ms(rewinds: Rewinds, raft_index: int, time_ms: int) -> int:
+    """Return the time that counts for an entry that was stored with `time_ms`."""
+    return next((min(time_ms, to_ms) for index, to_ms in rewinds if raft_index < index), time_ms)
+
+
+def rewound(rewinds: Rewinds, row: BatchRow) -> BatchRow:
+    """Return a stored row with the append time that counts."""
+    if not rewinds:
+        return row
+    return row._replace(append_time_ms=rewound_ms(rewinds, row.raft_index, row.append_time_ms))
