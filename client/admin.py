@@ -331,6 +331,19 @@ class AsyncAdmin(AsyncTopicAdmin):
             return await self.members()  # an attempt whose answer was lost has done it
         return self._changed(answer)
 
+    async def set_member_address(
+        self, node_id: str, peer_address: str, *, timeout_ms: int = 30_000
+    ) -> tuple[Member, ...]:
+        """Change the address at which the other nodes connect to a member, and return the members.
+
+        Start the node at the new address first. Raises UnknownNode, MembershipRefused, OutcomeUnknown.
+        """
+        deadline = self._connection.deadline(timeout_ms)
+        request = arguments.request(
+            service_pb2.SetMemberAddressRequest, node_id=node_id, peer_address=peer_address
+        )
+        return self._changed(await self._connection.call(request, write=True, deadline=deadline))
+
     async def transfer_leadership(self, target: str = "", *, timeout_ms: int = 0) -> str:
         """Hand leadership to a node, or without `target` to the most advanced follower; return the leader.
 

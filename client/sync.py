@@ -1404,6 +1404,15 @@ class Admin(TopicAdmin):
         """
         return self._thread.run(self._client.remove_member(node_id, timeout_ms=timeout_ms))
 
+    def set_member_address(
+        self, node_id: str, peer_address: str, *, timeout_ms: int = 30_000
+    ) -> tuple[Member, ...]:
+        """Change the address at which the other nodes connect to a member, and return the members.
+
+        Start the node at the new address first. Raises UnknownNode, MembershipRefused, OutcomeUnknown.
+        """
+        return self._thread.run(self._client.set_member_address(node_id, peer_address, timeout_ms=timeout_ms))
+
     def transfer_leadership(self, target: str = "", *, timeout_ms: int = 0) -> str:
         """Hand leadership to a node, or without `target` to the most advanced follower; return the leader.
 

@@ -59,6 +59,7 @@ class Method(StrEnum):
     DESCRIBE_SETTINGS = f"/{CLUSTER_SERVICE}/DescribeSettings"
     ADD_MEMBER = f"/{CLUSTER_SERVICE}/AddMember"
     REMOVE_MEMBER = f"/{CLUSTER_SERVICE}/RemoveMember"
+    SET_MEMBER_ADDRESS = f"/{CLUSTER_SERVICE}/SetMemberAddress"
     TRANSFER_LEADERSHIP = f"/{CLUSTER_SERVICE}/TransferLeadership"
     USE_KEY = f"/{CLUSTER_SERVICE}/UseKey"
     CHECK_STOP = f"/{CLUSTER_SERVICE}/CheckStop"

@@ -942,6 +942,16 @@ class RemoveMemberRequest(_message.Message):
     timeout_ms: int
     def __init__(self, node_id: _Optional[str] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
+class SetMemberAddressRequest(_message.Message):
+    __slots__ = ("node_id", "peer_address", "timeout_ms")
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    PEER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    node_id: str
+    peer_address: str
+    timeout_ms: int
+    def __init__(self, node_id: _Optional[str] = ..., peer_address: _Optional[str] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+
 class MembersResponse(_message.Message):
     __slots__ = ("members", "raft_index", "token")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]

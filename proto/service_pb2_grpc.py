@@ -1244,6 +1244,11 @@ class ClusterStub(object):
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.RemoveMemberRequest.SerializeToString,
                 response_deserializer=quorumlog_dot_proto_dot_service__pb2.MembersResponse.FromString,
                 _registered_method=True)
+        self.SetMemberAddress = channel.unary_unary(
+                '/quorumlog.v1.Cluster/SetMemberAddress',
+                request_serializer=quorumlog_dot_proto_dot_service__pb2.SetMemberAddressRequest.SerializeToString,
+                response_deserializer=quorumlog_dot_proto_dot_service__pb2.MembersResponse.FromString,
+                _registered_method=True)
         self.TransferLeadership = channel.unary_unary(
                 '/quorumlog.v1.Cluster/TransferLeadership',
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.TransferLeadershipRequest.SerializeToString,
@@ -1358,6 +1363,13 @@ class ClusterServicer(object):
 
     def RemoveMember(self, request, context):
         """Removes a node; a leader that is to be removed hands over first. Forwarded to the leader.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SetMemberAddress(self, request, context):
+        """Changes the address at which the other nodes connect to a member. Forwarded to the leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1488,6 +1500,11 @@ def add_ClusterServicer_to_server(servicer, server):
             'RemoveMember': grpc.unary_unary_rpc_method_handler(
                     servicer.RemoveMember,
                     request_deserializer=quorumlog_dot_proto_dot_service__pb2.RemoveMemberRequest.FromString,
+                    response_serializer=quorumlog_dot_proto_dot_service__pb2.MembersResponse.SerializeToString,
+            ),
+            'SetMemberAddress': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetMemberAddress,
+                    request_deserializer=quorumlog_dot_proto_dot_service__pb2.SetMemberAddressRequest.FromString,
                     response_serializer=quorumlog_dot_proto_dot_service__pb2.MembersResponse.SerializeToString,
             ),
             'TransferLeadership': grpc.unary_unary_rpc_method_handler(
@@ -1744,6 +1761,33 @@ class Cluster(object):
             target,
             '/quorumlog.v1.Cluster/RemoveMember',
             quorumlog_dot_proto_dot_service__pb2.RemoveMemberRequest.SerializeToString,
+            quorumlog_dot_proto_dot_service__pb2.MembersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetMemberAddress(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/quorumlog.v1.Cluster/SetMemberAddress',
+            quorumlog_dot_proto_dot_service__pb2.SetMemberAddressRequest.SerializeToString,
             quorumlog_dot_proto_dot_service__pb2.MembersResponse.FromString,
             options,
             channel_credentials,

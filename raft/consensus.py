@@ -177,6 +177,9 @@ class Consensus:
     async def remove_member(self, node_id: str, timeout_s: float) -> int:
         return await self._administration.remove_member(node_id, timeout_s)
 
+    async def set_member_address(self, node_id: str, peer_address: str, timeout_s: float) -> int:
+        return await self._administration.set_member_address(node_id, peer_address, timeout_s)
+
     async def members_committed(self, timeout_s: float) -> None:
         await self._administration.members_committed(timeout_s)
 

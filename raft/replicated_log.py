@@ -87,6 +87,12 @@ class ReplicatedLog(Protocol):
         TransferFailed, OutcomeUnknown.
         """
 
+    async def set_member_address(self, node_id: str, peer_address: str, timeout_s: float) -> int:
+        """Change a member's peer address; return the raft index that did.
+
+        Raises NotLeader, MembershipRefused, OutcomeUnknown.
+        """
+
     async def members_committed(self, timeout_s: float) -> None:
         """Return when the newest configuration in this log is committed. Raises MembershipRefused."""
 

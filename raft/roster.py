@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import logging
+
 from quorumlog.raft.engine.membership import Configuration
 from quorumlog.raft.replication.leader import Leader
 from quorumlog.raft.site import Site
 from quorumlog.raft.upkeep.confirmations import Confirmations
+
+logger = logging.getLogger(__name__)
 
 
 class Roster:
@@ -20,6 +24,8 @@ class Roster:
         self._leader = leader
         self._confirmations = confirmations
         self._current: Configuration | None = None  # the one that is in effect
+        self._own_address = site.config.members.get(self._node_id, "")  # as configured
+        self._known_address = self._own_address  # as the members have it
 
     def follow(self) -> None:
         """The log may hold another configuration: it holds from now on."""
@@ -33,6 +39,20 @@ class Roster:
         if self._engine.leads:
             self._leader.set_peers([name for name in current.members if name != me])
         self.tell_network()
+        self._check_own_address(current)
+
+    def _check_own_address(self, current: Configuration) -> None:
+        """Warn if the other members dial this node at another address than the configured one."""
+        me, own = self._node_id, self._own_address
+        member = current.members.get(me)
+        if member is None or len(current.members) == 1 or member.peer_address == self._known_address:
+            return
+        self._known_address = known = member.peer_address
+        if known == own:
+            logger.info("the cluster knows this node at its configured peer address %s", own)
+        else:
+            advice = f"run `quorumlog cluster set-address {me} {own}`"
+            logger.warning("the peer address is %s, but the cluster has %s: %s", own, known, advice)
 
     def begin_anew(self) -> None:
         """The log or its state was replaced: the addresses may change though the members do not."""

@@ -5,7 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from quorumlog.command.cluster.config import config
-from quorumlog.command.cluster.members import add, check_stop, members, print_notes, remove, transfer
+from quorumlog.command.cluster.members import (
+    add,
+    check_stop,
+    members,
+    print_notes,
+    remove,
+    set_address,
+    transfer,
+)
 from quorumlog.command.cluster.reset import reset
 from quorumlog.command.cluster.rewind_time import rewind_time
 from quorumlog.command.cluster.undo_clean import undo_clean
@@ -14,7 +22,13 @@ from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.node_notes import ROLE_STYLES, notes_on, role_of
+from quorumlog.command.terminal.node_notes import (
+    ASK_A_MEMBER,
+    ROLE_STYLES,
+    is_from_outside,
+    notes_on,
+    role_of,
+)
 from quorumlog.command.terminal.output import Styled, lasting, note, print_structured, print_table, say, sized
 from quorumlog.command.top.command import top
 
@@ -71,7 +85,9 @@ async def status(options: Options) -> int:
         print_table(_TITLES, [_row(found, node, lags.get(node.node_id)) for node in found.nodes])
         print_notes(found)
     say(f"\n{_summary(found)}")
-    if not found.leader_id:
+    if not found.leader_id and is_from_outside(found):
+        note(f"hint: {ASK_A_MEMBER}")
+    elif not found.leader_id:
         note("hint: writes fail until a majority of the nodes can reach each other and elect a leader")
     return code
 
@@ -134,6 +150,7 @@ cluster = Group(
     top,
     add,
     remove,
+    set_address,
     transfer,
     check_stop,
     members,

@@ -1,4 +1,4 @@
-"""`quorumlog cluster add | remove | transfer | check-stop | members`: membership and leadership."""
+"""`quorumlog cluster add | remove | set-address | transfer | check-stop | members`: members and leader."""
 
 from __future__ import annotations
 
@@ -37,13 +37,14 @@ _LOOK_AGAIN_S = 1.0
 _node = click.argument(
     "node", cls=Argument, metavar="NODE", shell_complete=complete_nodes, about="the node_id"
 )
+_address = click.argument(
+    "address", cls=Argument, metavar="PEER_ADDRESS", about="host:port where the other nodes connect to it"
+)
 
 
 @command("add", "add a node", CONNECTION, OUTPUT, example="quorumlog cluster add n4 10.0.0.4:9651")
 @click.argument("node", cls=Argument, metavar="NODE", about="the node_id")
-@click.argument(
-    "address", cls=Argument, metavar="PEER_ADDRESS", about="host:port where the other nodes connect to it"
-)
+@_address
 @click.option(
     "--timeout",
     type=timeout(),
@@ -135,6 +136,27 @@ async def _remove(options: Options) -> int:
     if not print_structured(left, options.output):
         say(f"{options.node}: removed; {_members(left)}")
     note(f"hint: now stop {options.node}; delete its data directory before you add it again")
+    return 0
+
+
+@command(
+    "set-address",
+    "change the peer address of a node",
+    CONNECTION,
+    OUTPUT,
+    example="quorumlog cluster set-address n2 10.0.1.2:9651",
+)
+@_node
+@_address
+async def set_address(options: Options) -> int:
+    """Change the address at which the other nodes connect to a node.
+
+    First restart the node with the new address in its configuration. It keeps its data and its vote.
+    """
+    async with client_of(options) as client:
+        changed = await client.set_member_address(options.node, options.address)
+    if not print_structured(changed, options.output):
+        say(f"{options.node}: the peer address is {options.address}")
     return 0
 
 

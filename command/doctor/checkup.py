@@ -14,6 +14,7 @@ from typing import Final, Literal, TypeAlias
 
 from quorumlog.client.describe import ClusterStatus, NodeStatus
 from quorumlog.command.terminal.advice import advice_on
+from quorumlog.command.terminal.node_notes import ASK_A_MEMBER, address_mismatch, is_from_outside
 from quorumlog.command.terminal.output import counted, lasting, sized
 
 Outcome: TypeAlias = Literal["ok", "warning", "failed", "unknown"]
@@ -134,8 +135,11 @@ def _servers(evidence: Evidence) -> Iterator[Check]:
 
 
 def _cluster(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
-    yield _leader(evidence, status)
-    yield _quorum(evidence, status)
+    if not status.leader_id and is_from_outside(status):
+        yield Check("leader", "", "unknown", "no member has answered", ASK_A_MEMBER)
+    else:
+        yield _leader(evidence, status)
+        yield _quorum(evidence, status)
     if status.sync_policy == "always":
         yield Check("sync policy", "", "ok", "always: acknowledged records are on the disks of a majority")
     else:
@@ -218,6 +222,8 @@ def _node(evidence: Evidence, status: ClusterStatus, node: NodeStatus) -> Iterat
         )
         return
     yield from _state(status, node)
+    if mismatch := address_mismatch(status, node):
+        yield Check("peer address", name, "warning", *mismatch)
     yield from _replication(status, node)
     yield from _round_trip(evidence.reached(name), name)
     yield from _clock(evidence.reached(name), name)

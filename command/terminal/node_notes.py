@@ -8,6 +8,7 @@ if TYPE_CHECKING:
     from quorumlog.client.describe import ClusterStatus, NodeStatus
 
 NO_ANSWER = "no answer"
+ASK_A_MEMBER = "only nodes that are not members have answered: name a member in --servers"
 # Styles of rich.
 ROLE_STYLES = {"leader": "bold green", "candidate": "yellow", "learner": "cyan", NO_ANSWER: "red"}
 
@@ -20,6 +21,21 @@ def role_of(status: ClusterStatus, node: NodeStatus) -> str:
     return "learner" if learns else node.role
 
 
+def is_from_outside(status: ClusterStatus) -> bool:
+    """Return whether only removed or not yet added nodes have answered. They know no leader."""
+    return all("not a member" in node.not_voting for node in status.nodes if node.reachable)
+
+
+def address_mismatch(status: ClusterStatus, node: NodeStatus) -> tuple[str, str] | None:
+    """Return problem and advice if the other members dial a node at another address than its own."""
+    known = {member.node_id: member.peer_address for member in status.members}
+    own = node.peer_address
+    if not (node.reachable and own) or len(known) == 1 or known.get(node.node_id, own) == own:
+        return None
+    problem = f"its peer address is {own}, but the cluster has {known[node.node_id]}"
+    return problem, f"quorumlog cluster set-address {node.node_id} {own}"
+
+
 def notes_on(status: ClusterStatus, node_id: str) -> list[str]:
     """Return the problems of a node, as the node itself and the leader report them."""
     node = next((each for each in status.nodes if each.node_id == node_id), None)
@@ -29,6 +45,8 @@ def notes_on(status: ClusterStatus, node_id: str) -> list[str]:
         said.append(f"no answer: {node.error}")
     if node is not None and node.not_voting:
         said.append(f"does not vote: {node.not_voting}")
+    if node is not None and (mismatch := address_mismatch(status, node)):
+        said.append(": ".join(mismatch))
     if peer is not None and peer.refused:
         said.append(f"the leader refuses it: {peer.refused}")
     return said

@@ -17,7 +17,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.session import RAFT_GROUP
 from quorumlog.node.service.cluster import sorted_members
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.raft.base.status import PeerState
+from quorumlog.raft.base.status import PeerState, Role
 
 _FIGURES_S = 1.0  # a sample for the status page waits so long for a peer
 
@@ -54,22 +54,28 @@ class Statuses:
 
     async def gather(self, timeout_s: float | None) -> service_pb2.StatusResponse:
         """Describe this node and every other that responds in time; None: this node alone."""
-        nodes = [self.own()]
+        nodes, levels = [self.own()], [self._machine.feature_level]
         if timeout_s is not None:
             asking = (self._ask(peer, timeout_s) for peer in self._consensus.peers.values())
-            nodes += await asyncio.gather(*asking)
+            for node, level in await asyncio.gather(*asking):
+                nodes.append(node)
+                levels.append(level)
         nodes.sort(key=lambda node: node.node_id)
         logins = {peer.client_address: peer.login_address for peer in self._consensus.peers.values()}
         logins[self._client_address] = self.login_address
+        term, leader_id = self._consensus.term, self._consensus.leader_id or ""
+        if not leader_id and self._consensus.why_not_voting:  # a removed node hears of no election
+            leaders = ((node.term, node.node_id) for node in nodes if node.role == Role.LEADER)
+            term, leader_id = max([(term, ""), *leaders])
         return service_pb2.StatusResponse(
             cluster=self._config.cluster,
-            leader_id=self._consensus.leader_id or "",
-            term=self._consensus.term,
+            leader_id=leader_id,
+            term=term,
             nodes=nodes,
             sync_policy=entry_pb2.SyncPolicy.Name(self._machine.sync_policy),
             cluster_id=self._machine.birth_id,
             raft_group=RAFT_GROUP,
-            feature_level=self._machine.feature_level,
+            feature_level=max(levels),  # it never falls, and this node may not have applied an upgrade yet
             forwards_to_members=True,
             login_addresses={client: login for client, login in logins.items() if client and login},
         )
@@ -137,17 +143,18 @@ class Statuses:
             await method(request.SerializeToString(), timeout=timeout_s)
         )
 
-    async def _ask(self, peer: PeerState, timeout_s: float) -> service_pb2.NodeStatus:
+    async def _ask(self, peer: PeerState, timeout_s: float) -> tuple[service_pb2.NodeStatus, int]:
+        """Return a peer's status and the feature level that it has applied."""
         if peer.client_address is None:
-            return _unreachable(peer, "never connected to this node, so its client address is not known")
+            return _unreachable(peer, "never connected to this node, so its client address is not known"), 0
         try:
             status = await self._status_at(
                 peer.client_address, service_pb2.StatusRequest(local=True), timeout_s
             )
         except grpc.aio.AioRpcError as error:
-            return _unreachable(peer, f"{error.code().name}: {error.details()}")
+            return _unreachable(peer, f"{error.code().name}: {error.details()}"), 0
         (node,) = status.nodes
-        return node
+        return node, status.feature_level if status.cluster_id == self._machine.birth_id else 0
 
 
 def lag_of(peer: PeerState, last_index: int) -> int:

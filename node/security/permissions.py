@@ -88,6 +88,7 @@ PERMISSIONS: Final[dict[str, Permission]] = {
     "/quorumlog.v1.Cluster/ListQuotas": _of(Scope.CLUSTER, ADMIN),
     "/quorumlog.v1.Cluster/DescribeSettings": _of(Scope.CLUSTER, ADMIN),
     "/quorumlog.v1.Cluster/AddMember": _change(Scope.CLUSTER, ADMIN),
+    "/quorumlog.v1.Cluster/SetMemberAddress": _change(Scope.CLUSTER, ADMIN),
     "/quorumlog.v1.Cluster/RemoveMember": _change(Scope.CLUSTER, ADMIN),
     "/quorumlog.v1.Cluster/TransferLeadership": _change(Scope.CLUSTER, ADMIN),
     "/quorumlog.v1.Cluster/UseKey": _change(Scope.CLUSTER, ADMIN),

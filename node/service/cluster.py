@@ -124,6 +124,48 @@ class ClusterService:
         timeout_s = _seconds(request.timeout_ms, _CHANGE_S, _CHANGE_S_MAX)
         return await self._submit("RemoveMember", raw, call, timeout_s, apply)
 
+    async def set_member_address(self, raw: bytes, call: Call) -> bytes:
+        """Change a member's peer address; return when that is committed."""
+        request = parse(service_pb2.SetMemberAddressRequest, raw)
+        audit_request(call.caller, request)
+        node_id, address = _checked(request)
+
+        async def apply(left_s: float) -> bytes:
+            await self._check_known(node_id, left_s / 4)
+            configured = (await self._configured_addresses(left_s / 4)).get(node_id, address)
+            problem = f"it is configured with {configured}" if configured != address else ""
+            if not problem and self._look_for is not None:
+                problem = await self._look_for(address, min(_NEWCOMER_S, left_s / 4))
+            if problem:
+                problem = f"{node_id} is not at {address}: {problem}; start it there first"
+                raise Refusal(Reason.MEMBERSHIP_REFUSED, problem)
+            return self._members(await self._consensus.set_member_address(node_id, address, left_s / 2))
+
+        timeout_s = _seconds(request.timeout_ms, _CHANGE_S, _CHANGE_S_MAX)
+        return await self._submit("SetMemberAddress", raw, call, timeout_s, apply)
+
+    async def _configured_addresses(self, left_s: float) -> dict[str, str]:
+        """Return the peer address in the configuration of each node that responds."""
+        nodes = (await self._statuses.gather(min(_TIMEOUT_S, left_s))).nodes
+        return {node.node_id: node.peer_address for node in nodes if node.reachable}
+
+    async def _why_moved(self, stopping: str, left_s: float) -> str:
+        """Return which other voter has left its replicated address; empty: none has.
+
+        It still takes part by dialling the others, but two such nodes may not find each other. Another
+        spelling of a working address is harmless.
+        """
+        if self._look_for is None:
+            return ""
+        for name, configured in (await self._configured_addresses(left_s / 2)).items():
+            member = self._consensus.members.get(name)
+            if member is None or member.learner or name == stopping or member.peer_address == configured:
+                continue
+            if await self._look_for(member.peer_address, min(_TIMEOUT_S, left_s / 4)):
+                advice = f"run `quorumlog cluster set-address {name} {configured}` first"
+                return f"{name} has moved from {member.peer_address} to {configured}: {advice}"
+        return ""
+
     async def transfer_leadership(self, raw: bytes, call: Call) -> bytes:
         """Hand leadership over; return when the other node leads."""
         request = parse(service_pb2.TransferLeadershipRequest, raw)
@@ -151,7 +193,10 @@ class ClusterService:
         async def apply(left_s: float) -> bytes:
             leadership = Leadership(self._consensus)
             await self._check_known(request.node_id, left_s)
+            moved = await self._why_moved(request.node_id, left_s / 2)  # first, because it waits
             safe, reason = self._consensus.check_stop(request.node_id)
+            if safe and moved:
+                safe, reason = False, moved
             if safe:
                 await leadership.confirm(left_s)
             return service_pb2.CheckStopResponse(safe=safe, reason=reason).SerializeToString()
@@ -198,7 +243,7 @@ def _seconds(asked_ms: int, default_s: float, most_s: float) -> float:
     return min(asked_ms / 1000, most_s) if asked_ms else default_s
 
 
-def _checked(request: service_pb2.AddMemberRequest) -> tuple[str, str]:
+def _checked(request: service_pb2.AddMemberRequest | service_pb2.SetMemberAddressRequest) -> tuple[str, str]:
     """Return node id and peer address, as strictly as a configuration: the log keeps them for good."""
     field, value = "node_id", request.node_id
     try:

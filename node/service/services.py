@@ -165,6 +165,7 @@ class Services:
             "/quorumlog.v1.Cluster/ListQuotas": self.quotas.list,
             "/quorumlog.v1.Cluster/DescribeSettings": self.settings.describe,
             "/quorumlog.v1.Cluster/AddMember": self.cluster.add_member,
+            "/quorumlog.v1.Cluster/SetMemberAddress": self.cluster.set_member_address,
             "/quorumlog.v1.Cluster/RemoveMember": self.cluster.remove_member,
             "/quorumlog.v1.Cluster/TransferLeadership": self.cluster.transfer_leadership,
             "/quorumlog.v1.Cluster/CheckStop": self.cluster.check_stop,

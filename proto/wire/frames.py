@@ -91,6 +91,7 @@ _NUMBERED: Final = (
     Method.DIAGNOSE,
     Method.USE_KEY,
     Method.SET_SYNC_POLICY,
+    Method.SET_MEMBER_ADDRESS,
 )
 METHODS: Final = {number: str(method) for number, method in enumerate(_NUMBERED)}
 NUMBERS: Final = {method: number for number, method in METHODS.items()}

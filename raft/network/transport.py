@@ -8,6 +8,9 @@ must fit, or the connection ends with the reason. A newer connection of the same
 the older one; another process under the same name has to wait until that one is silent. A message without a
 session is lost; a session's outbound queue has a bound (`has_room`).
 
+If the configuration file has another address for a peer than the log has, attempts alternate between the two:
+nodes that have all moved need a leader before the log can take their new addresses.
+
 A connection that brings nothing for SILENCE_S counts as dead: leaders send heartbeats, peers answer every
 message, and both sides send a Hello at least that often if there is nothing else. This finds half-open
 connections without the kernel's help.
@@ -294,7 +297,7 @@ class Transport:
             connection.abort()
             return
         if connection.expected_peer is not None:
-            connection.send(self._hello())
+            connection.send(self._hello(dialled=connection.expected_peer))
             return
         strangers = [
             other for other in self._connections if other.peer_id is None and other.expected_peer is None
@@ -356,10 +359,39 @@ class Transport:
             # A stranger's refusal is no news. The reason goes into our log, so it is bounded and printable.
             said = message.hello_refused.reason[:_REASON_LENGTH_MAX]
             reason = said if said.isprintable() else repr(said)
-            self._listener.session_refused(connection.name, reason, forgotten=message.hello_refused.forgotten)
+            refusal = message.hello_refused
+            if refusal.misdialled:
+                self._note_refused(connection.name, reason)
+            else:
+                self._listener.session_refused(connection.name, reason, forgotten=refusal.forgotten)
         connection.abort()
 
+    def _note_refused(self, peer_id: str, reason: str) -> None:
+        if self._refused.get(peer_id) != reason:  # it is tried again and again
+            logger.warning("refused a session with %r: %s", peer_id, reason)
+        if len(self._refused) >= STRANGERS_MAX:
+            self._refused.clear()
+        self._refused[peer_id] = reason
+
+    def _is_misdialled(self, connection: Connection, hello: Hello) -> bool:
+        """End a connection that reached another node than the dialled one.
+
+        The address is wrong, not either node: neither is refused, and their own session is left alone.
+        """
+        me = self.config.node_id
+        if hello.dialled not in ("", me):
+            reason = f"{hello.dialled[:NODE_ID_BYTES_MAX]!r} was dialled, {me!r} answers"
+            connection.send(PeerMessage(hello_refused=HelloRefused(reason=reason, misdialled=True)))
+        elif (dialled := connection.expected_peer) and dialled != hello.node_id:  # an older release
+            self._note_refused(dialled, f"{dialled!r} was dialled, {hello.node_id!r} answers")
+        else:
+            return False
+        connection.close()
+        return True
+
     def _greet(self, connection: Connection, hello: Hello, term: int) -> None:
+        if self._is_misdialled(connection, hello):
+            return
         identity = PeerIdentity(
             hello.directory_id,
             term,
@@ -379,11 +411,7 @@ class Transport:
             refused = HelloRefused(reason=reason, forgotten=forgotten is not None)
             connection.send(PeerMessage(hello_refused=refused))
             connection.close()
-            if self._refused.get(hello.node_id) != reason:  # it tries again and again
-                logger.warning("refused a peer that calls itself %r: %s", hello.node_id, reason)
-            if len(self._refused) >= STRANGERS_MAX:
-                self._refused.clear()
-            self._refused[hello.node_id] = reason
+            self._note_refused(hello.node_id, reason)
             return
         self._refused.pop(hello.node_id, None)
         if connection.expected_peer is None:
@@ -429,11 +457,9 @@ class Transport:
             return f"both are called {config.node_id!r}"
         if connection.certified not in (None, hello.node_id):
             return f"the certificate is of node {connection.certified!r}"
-        if connection.expected_peer not in (None, hello.node_id):
-            return f"{connection.expected_peer!r} was dialled, {hello.node_id!r} answers"
         return None
 
-    def _hello(self) -> PeerMessage:
+    def _hello(self, dialled: str = "") -> PeerMessage:
         config = self.config
         identity = self._listener.identity()
         return PeerMessage(
@@ -450,6 +476,7 @@ class Transport:
                 durable_index=identity.durable_index,
                 birth_id=identity.birth_id,
                 logged_birth_id=identity.logged_birth_id,
+                dialled=dialled,
                 feature_level_max=identity.feature_level,
                 client_address=config.client_address,
                 listeners=[Listener(name=name, address=at) for name, at in config.listeners.items()],
@@ -468,12 +495,14 @@ class Transport:
     async def _keep_dialling(self, peer_id: str) -> None:
         back_off = BACK_OFF_S_MIN
         reported = ""  # why its certificate was last refused
+        address = ""  # of the attempt before
         while True:
             if not self._goes_first(peer_id) and peer_id not in self._sessions:
                 await asyncio.sleep(PATIENCE_S)
             started = self.loop.time()
             longest = BACK_OFF_S_MAX
-            address = self._peers[peer_id]
+            logged = self._peers[peer_id]
+            address = self.config.members.get(peer_id, logged) if address == logged else logged
             host, _, port = address.rpartition(":")
             try:
                 # Both sides may dial: one that finds a session leaves it alone.

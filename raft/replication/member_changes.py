@@ -3,6 +3,7 @@
     add      the node becomes a learner: it gets every entry and counts for nothing
     promote  the leader's own doing, when the learner keeps up: from then on the node counts
     remove   the node counts no longer; a leader hands over first
+    move     the node has another peer address; no majority changes
     bind     the leader's own doing: it writes down the directories behind the names of a new cluster
 
 The leader refuses a change while another one, or its own first entry, is not committed, and if the voters
@@ -89,12 +90,9 @@ class MemberChanges:
         self._check_free()
         known = self._current.members.get(node_id)
         if known is not None and known.peer_address != peer_address:
-            raise MembershipRefused(
-                f"{node_id} is a member at {known.peer_address}: remove it, then add it at {peer_address}"
-            )
-        taken = [name for name, each in self._current.members.items() if each.peer_address == peer_address]
-        if taken not in ([], [node_id]):
-            raise MembershipRefused(f"{peer_address} is the address of {taken[0]}")
+            advice = f"if it has moved, run `quorumlog cluster set-address {node_id} {peer_address}`"
+            raise MembershipRefused(f"{node_id} is a member at {known.peer_address}: {advice}")
+        self._check_address_free(node_id, peer_address)
         if known is not None:
             pending.resolve(Committed(self._current.index, self._engine.term, None, self._durability.policy))
             return
@@ -121,6 +119,21 @@ class MemberChanges:
             )
         logger.info("removing %s", node_id)
         self._append(self._current.without(node_id), pending)
+
+    def move(
+        self, node_id: str, peer_address: str, timeout_s: float, resolve: Callable[[Outcome], None]
+    ) -> None:
+        """Change a member's peer address. Raises NotLeader, MembershipRefused."""
+        pending = self._begin(timeout_s, resolve)
+        self._check_free()
+        if node_id not in self._current.members:
+            raise MembershipRefused(f"{node_id} is no member")
+        self._check_address_free(node_id, peer_address)
+        member = Member()
+        member.CopyFrom(self._current.members[node_id])
+        logger.info("%s moves from %s to %s", node_id, member.peer_address, peer_address)
+        member.peer_address = peer_address
+        self._append(self._current.with_member(member), pending)
 
     def check_stop(self, node_id: str) -> tuple[bool, str]:
         """Would the cluster go on without this node, and why (not)? Raises NotLeader."""
@@ -202,6 +215,11 @@ class MemberChanges:
     def _check_free(self) -> None:
         if self.is_pending:
             raise MembershipRefused(f"the change in entry {self._current.index} is not committed yet")
+
+    def _check_address_free(self, node_id: str, peer_address: str) -> None:
+        for name, member in self._current.members.items():
+            if member.peer_address == peer_address and name != node_id:
+                raise MembershipRefused(f"{peer_address} is the address of {name}")
 
     def _append(self, members: Mapping[str, Member], pending: PendingProposal | None = None) -> None:
         changed = sum(members.get(name) is None for name in self._current.voters) + sum(

@@ -88,6 +88,14 @@ class Administration:
         deadline = self._loop.time() + timeout_s
         return await self._change(partial(self._replica.changes.remove, node_id), deadline)
 
+    async def set_member_address(self, node_id: str, peer_address: str, timeout_s: float) -> int:
+        """Change a member's peer address; return the raft index that did.
+
+        Raises NotLeader, MembershipRefused, OutcomeUnknown.
+        """
+        move = partial(self._replica.changes.move, node_id, peer_address)
+        return await self._change(move, self._loop.time() + timeout_s)
+
     async def members_committed(self, timeout_s: float) -> None:
         """Return when the newest configuration in this log is committed. Raises MembershipRefused."""
         try:

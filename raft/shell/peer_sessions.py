@@ -57,6 +57,8 @@ class PeerSessions:
         if forgotten:
             self._happened(partial(self._replica.handshake.forget, peer_id, reason))
             return
+        if self._replica.members.is_learner(peer_id):
+            return  # it may be of another cluster, and was added by mistake
         if self._heard - {peer_id}:
             return  # others take this node in: that one knows less than they do
         self._replica.alarms.raised.add(Alarm.REFUSED)

@@ -68,6 +68,7 @@ MATRIX = {
     "/quorumlog.v1.Cluster/ListQuotas": {"admin"},
     "/quorumlog.v1.Cluster/DescribeSettings": {"admin"},
     "/quorumlog.v1.Cluster/AddMember": {"admin"},
+    "/quorumlog.v1.Cluster/SetMemberAddress": {"admin"},
     "/quorumlog.v1.Cluster/RemoveMember": {"admin"},
     "/quorumlog.v1.Cluster/TransferLeadership": {"admin"},
     "/quorumlog.v1.Cluster/UseKey": {"admin"},

@@ -181,6 +181,7 @@ async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster, asleep: i
             "check_health": client.check_health(),
             "add_member": client.add_member("n9", "127.0.0.1:1", timeout_ms=1000),
             "remove_member": client.remove_member("n3", timeout_ms=1000),
+            "set_member_address": client.set_member_address("n3", "127.0.0.1:1", timeout_ms=1000),
             "transfer_leadership": client.transfer_leadership(),
             "check_stop": client.check_stop("n2"),
             "consumer.end_offsets": consumer.end_offsets(),

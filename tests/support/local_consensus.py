@@ -265,6 +265,11 @@ class LocalConsensus:
             raise MembershipRefused(f"{node_id} is no member")
         return self._change({name: each for name, each in self.members.items() if name != node_id})
 
+    async def set_member_address(self, node_id: str, peer_address: str, timeout_s: float) -> int:
+        """See ReplicatedLog."""
+        self._check_leads()
+        return self._change({**self.members, node_id: Member(node_id=node_id, peer_address=peer_address)})
+
     async def members_committed(self, timeout_s: float) -> None:
         """See ReplicatedLog."""
 
