@@ -62,25 +62,41 @@ class Handshake:
         if site.states.is_lost:
             return None  # it does not know the members, and takes nothing from a peer that it cannot check
         engine = site.engine
-        return site.peers.why_refuse(peer_id, identity, engine.commit_index, leads=engine.leads)
+        # The only voter knows as much as a leader, even before it has elected itself.
+        me = site.config.node_id
+        is_alone = site.members.current.voters == {me} and site.peers.may_elect(me)
+        return site.peers.why_refuse(peer_id, identity, engine.commit_index, leads=engine.leads or is_alone)
 
     def _logged_birth_id(self) -> bytes:
-        """Return the birth id even before the log is applied, as after a start; empty: there is none."""
-        machine, first = self._site.machine, self._site.members.first
-        if machine.birth_id or not first or self._site.states.is_lost:  # a lost state had the real first one
+        """Return the birth id even before the log is applied, as after a start; empty: nothing can be lost.
+
+        A voter's log may hold acknowledged records and no readable first configuration. It cannot prove its
+        history, so it gets an id that no cluster has, and only a cluster that has it as a voter takes it.
+        """
+        site, machine = self._site, self._site.machine
+        if machine.birth_id:
             return machine.birth_id
-        return birth_id_of(machine.origin, first)
+        if site.members.first and not site.states.is_lost:  # a lost state had the real first one
+            return birth_id_of(machine.origin, site.members.first)
+        is_only_restored = bool(machine.origin) and site.engine.term == 0
+        if site.hard_state.voter and site.journal.last_index and not is_only_restored:
+            return birth_id_of(machine.origin, site.config.directory_id)
+        return machine.origin
 
     def _has_other_log(self, peer_id: str, identity: PeerIdentity) -> bool:
-        """Does the peer's log begin in another way than ours is known to? Replication would erase it.
+        """Does the peer's log begin in another way than ours is known to? Replication would erase one.
 
         A voter's may: a new cluster's first leader can fail before its first configuration is committed.
         """
-        members = self._site.members
-        if members.is_voter(peer_id) and members.current.why_not(peer_id, identity.directory_id) is None:
-            return False
-        is_committed = bool(self._site.machine.birth_id) or members.is_learner(peer_id)
-        return is_committed and not may_be_same(identity.logged_birth_id, self._logged_birth_id())
+        machine, theirs = self._site.machine, identity.logged_birth_id
+        member = self._site.members.current.members.get(peer_id)
+        if member is not None and not member.learner:
+            if not member.directory_id:  # in a restored cluster, it must come from the same backup
+                return not may_be_same(theirs, machine.origin)
+            if member.directory_id == identity.directory_id:
+                return False
+        is_known = bool(machine.birth_id) or member is not None
+        return is_known and not may_be_same(theirs, self._logged_birth_id())
 
     def why_forgotten(self, identity: PeerIdentity) -> str | None:
         """Why a peer knows less than its directory once confirmed, by its Hello; None: it does not."""

@@ -16,4 +16,4 @@ class PeerIdentity:
     durable_index: int = 0  # last entry that was durable in its log when the session began
     feature_level: int = 1  # the highest that it knows
     birth_id: bytes = b""  # its cluster among all of that name, or the origin; empty: it does not know yet
-    logged_birth_id: bytes = b""  # by the first configuration in its log, which may not be committed
+    logged_birth_id: bytes = b""  # by its log, which may not be committed; see handshake.py

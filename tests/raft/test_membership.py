@@ -466,6 +466,18 @@ def test_nodes_of_another_cluster_of_the_same_name_get_no_session(cluster: Clust
     assert node.handshake.why_refuse("n1", peer) is None, "the peer has not applied the log so far"
 
 
+def test_the_only_voter_refuses_a_stranger_before_it_has_elected_itself() -> None:
+    """A copy of a log has the birth id of its original, and records of its own."""
+    alone = Cluster(1)
+    alone.start()
+    node = settled(alone)
+    node.kill()
+    node.start()
+    assert not up(node).engine.leads
+    stranger = replace(up(node).handshake.identity(), directory_id=b"d" * 16, configuration=99)
+    assert "not a member" in str(up(node).handshake.why_refuse("n2", stranger))
+
+
 def test_only_a_voter_s_log_may_begin_with_another_configuration(cluster: Cluster) -> None:
     """A first leader can fail before its first entry is committed. Any other such log is foreign."""
     leader = settled(cluster)
