@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -12,18 +13,22 @@ from grpc_health.v1 import health_pb2
 from quorumlog.node.config.parse import Address
 from quorumlog.node.node import Front
 from quorumlog.node.peers.status import Statuses
+from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.call import ANYONE, Call, UnaryMethod, parse, without_margin
 from quorumlog.node.service.health import ABILITIES, READS
 from quorumlog.node.service.services import Services
+from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import Method
 from quorumlog.proto.reason import Reason
-from quorumlog.raft.consensus import Consensus
+from quorumlog.raft.base.errors import RaftError
 
 # A consumer that does not read holds two responses: the one that waits for it, and the next.
 _SHARE_BYTES: Final = 8 * 1024 * 1024
+
+_DISMISS_S: Final = 10.0  # one sync of the log
 
 _HEALTH: Final = "/grpc.health.v1.Health/Check"
 _READING: Final = frozenset(
@@ -80,7 +85,7 @@ class LocalFront:
         self.is_read_only = False
         self.failure: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
         self._services: Services | None = None
-        self._consensus: Consensus | None = None
+        self._raft_group: RaftGroup | None = None
         self._unary: Mapping[str, UnaryMethod] = {}
         self._running: set[Callable[[], None]] = set()  # each ends a call under way
         self._left = Signal()
@@ -90,7 +95,7 @@ class LocalFront:
 
     def fronts(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> Sequence[Front]:
         """See node.Entrance."""
-        self._consensus = raft_group.consensus
+        self._raft_group = raft_group
         self._services = services
         self._unary = {**services.unary, _HEALTH: self._check_health}
         return (self,)
@@ -102,6 +107,21 @@ class LocalFront:
         """See node.Front."""
         if not self.failure.done():
             self._refusal = None
+
+    async def dismiss_members(self) -> None:
+        """Remove the group members that the log names when it opens: their process has ended."""
+        raft_group = self._raft_group
+        assert raft_group is not None, "the node is assembled"
+
+        async def dismiss(group_id: int, member_ids: list[int]) -> None:
+            leaving = entry_pb2.LeaveGroup(
+                group_id=group_id, member_ids=member_ids, reason="its process ended"
+            )
+            with suppress(Refusal, RaftError):  # as on a full disk: then their leases run out
+                await run_alone(raft_group, entry_pb2.Operation(leave_group=leaving), _DISMISS_S)
+
+        groups = [group for group in raft_group.machine.groups if group.members]
+        await asyncio.gather(*(dismiss(group.group_id, list(group.members)) for group in groups))
 
     def drain(self) -> None:
         """See node.Front."""
@@ -115,7 +135,7 @@ class LocalFront:
             await self._left.wait(self._left.count, left_s)
         self.end_calls()
         # They hold the node, and the node holds its files and this.
-        self._services, self._consensus, self._unary = None, None, {}
+        self._services, self._raft_group, self._unary = None, None, {}
 
     def fail(self, exit_code: int, why: str) -> None:
         """The log has stopped for good: refuse all calls, those under way too."""
@@ -175,11 +195,11 @@ class LocalFront:
 
     async def _check_health(self, raw: bytes, call: Call) -> bytes:
         service = parse(health_pb2.HealthCheckRequest, raw).service
-        assert self._consensus is not None, "admit comes first"
+        assert self._raft_group is not None, "admit comes first"
         if service in READS:
             serves = True
         elif service in ABILITIES:
-            serves = ABILITIES[service](self._consensus)
+            serves = ABILITIES[service](self._raft_group.consensus)
         else:
             raise Refusal(Reason.BAD_REQUEST, f"service: unknown: {service!r}")
         status = (

@@ -86,6 +86,7 @@ async def start(
                     directory.adopt(log)
             await node.start()
             await _until_leading(node, front)
+            await front.dismiss_members()
         except BaseException:
             await node.stop()
             raise

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Protocol
+from weakref import WeakSet
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.storage.errors import Locked, SyncFailed, Unreadable
@@ -222,7 +223,7 @@ class OsFile:
 class OsLock:
     """Advisory locks (flock) on a file and on the directory that it is in.
 
-    - A process that was forked off inherits them: only the one that took them gives them back.
+    - A forked child closes its copies at once, so the locks end with the process that took them.
     """
 
     def __init__(self, path: Path) -> None:
@@ -230,6 +231,7 @@ class OsLock:
         self._directory = os.path.abspath(path.parent)  # wherever this process goes
         self._process_id = os.getpid()
         self._descriptors: list[int] = []  # of the directory and of the file
+        _LOCKS.add(self)
         self._descriptors.append(_open_directory(path.parent))
         flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
         self._descriptors.append(os.open(path, flags, FILE_MODE))
@@ -269,6 +271,17 @@ class OsLock:
 
     def __del__(self) -> None:
         self.release()
+
+
+_LOCKS: WeakSet[OsLock] = WeakSet()
+
+
+def _leave_locks_to_parent() -> None:
+    for lock in list(_LOCKS):
+        lock.release()
+
+
+os.register_at_fork(after_in_child=_leave_locks_to_parent)
 
 
 class OsFiles:
