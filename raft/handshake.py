@@ -37,6 +37,7 @@ class Handshake:
             site.machine.newest_feature_level,
             site.machine.birth_id or site.machine.origin,
             self._logged_birth_id(),
+            site.members.is_settled_voter(site.config.node_id, site.config.directory_id),
         )
 
     def why_not_voting(self) -> str | None:
@@ -51,7 +52,7 @@ class Handshake:
         site = self._site
         if not may_be_same(identity.birth_id, site.machine.birth_id or site.machine.origin):
             return _OTHER_CLUSTER
-        if self._has_other_log(peer_id, identity):
+        if self._has_other_log(peer_id, identity) or self._is_unproved_voter(peer_id, identity):
             return _OTHER_CLUSTER
         known, needed = identity.feature_level, site.machine.feature_level
         if known < needed:
@@ -68,7 +69,7 @@ class Handshake:
         return site.peers.why_refuse(peer_id, identity, engine.commit_index, leads=engine.leads or is_alone)
 
     def _logged_birth_id(self) -> bytes:
-        """Return the birth id even before the log is applied, as after a start; empty: nothing can be lost.
+        """Return the birth id even before the log is applied, as after a start; empty: there is none.
 
         A voter's log may hold acknowledged records and no readable first configuration. It cannot prove its
         history, so it gets an id that no cluster has, and only a cluster that has it as a voter takes it.
@@ -78,6 +79,8 @@ class Handshake:
             return machine.birth_id
         if site.members.first and not site.states.is_lost:  # a lost state had the real first one
             return birth_id_of(machine.origin, site.members.first)
+        if machine.membership and not site.states.is_lost:
+            return b""  # a state of the first release: see _is_unproved_voter
         is_only_restored = bool(machine.origin) and site.engine.term == 0
         if site.hard_state.voter and site.journal.last_index and not is_only_restored:
             return birth_id_of(machine.origin, site.config.directory_id)
@@ -97,6 +100,17 @@ class Handshake:
                 return False
         is_known = bool(machine.birth_id) or member is not None
         return is_known and not may_be_same(theirs, self._logged_birth_id())
+
+    def _is_unproved_voter(self, peer_id: str, identity: PeerIdentity) -> bool:
+        """Is this leader's learner a voter by its own log, with no birth ids to compare?
+
+        A cluster that the first release founded may never have one.
+        """
+        site = self._site
+        is_comparable = bool(identity.logged_birth_id and self._logged_birth_id())
+        return (
+            identity.is_voter and not is_comparable and site.engine.leads and site.members.is_learner(peer_id)
+        )
 
     def why_forgotten(self, identity: PeerIdentity) -> str | None:
         """Why a peer knows less than its directory once confirmed, by its Hello; None: it does not."""

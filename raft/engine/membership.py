@@ -125,6 +125,12 @@ class Members:
         member = self.current.members.get(node_id)
         return member is not None and member.learner
 
+    def is_settled_voter(self, node_id: str, directory_id: bytes) -> bool:
+        """Is this directory the voter of that name, and not by a promotion that may still be undone?"""
+        kept = [each.members[node_id] for each in self._configurations if node_id in each.members]
+        is_bound = self.is_voter(node_id) and kept[-1].directory_id == directory_id
+        return is_bound and not any(member.learner for member in kept)
+
     def binds(self, node_id: str, directory_id: bytes, commit_index: int) -> bool:
         """Has the log made this directory the voter of that name? See the module for when it has."""
         bound_since: Configuration | None = None

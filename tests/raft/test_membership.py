@@ -272,7 +272,7 @@ class TestAdding:
         outcomes = add(cluster, leader, "n2")
         assert isinstance(outcomes[0], Committed)
         assert up(leader).members.current is before
-        with pytest.raises(MembershipRefused, match="remove it"):
+        with pytest.raises(MembershipRefused, match="set-address"):
             up(leader).changes.add("n2", "elsewhere:1", 1.0, outcomes.append)
         taken = before.members["n2"].peer_address
         with pytest.raises(MembershipRefused, match="is the address of n2"):
@@ -476,6 +476,16 @@ def test_the_only_voter_refuses_a_stranger_before_it_has_elected_itself() -> Non
     assert not up(node).engine.leads
     stranger = replace(up(node).handshake.identity(), directory_id=b"d" * 16, configuration=99)
     assert "not a member" in str(up(node).handshake.why_refuse("n2", stranger))
+
+
+def test_a_learner_that_voted_elsewhere_is_refused_without_a_birth_id(cluster: Cluster) -> None:
+    """The states of the first release have none."""
+    leader = settled(cluster)
+    voter = replace(up(leader).handshake.identity(), directory_id=b"d" * 16, logged_birth_id=b"")
+    assert voter.is_voter
+    add(cluster, leader, "n4")
+    assert "another cluster" in str(up(leader).handshake.why_refuse("n4", voter))
+    assert up(leader).handshake.why_refuse("n4", replace(voter, is_voter=False)) is None
 
 
 def test_only_a_voter_s_log_may_begin_with_another_configuration(cluster: Cluster) -> None:
