@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from typing import Any, Generic
+from typing import Generic
 
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.topic_partition import TopicPartition
@@ -166,15 +166,3 @@ class Handover(Generic[K, V]):
         yield from list(self.records)
         if self.batch is not None:
             yield self.batch
-
-
-def first_offset(
-    given: Record[Any, Any] | RecordBatch | Sequence[Record[Any, Any]] | None, partition: TopicPartition
-) -> int | None:
-    """Return the first offset of what the user works on, if that is of this partition."""
-    if given is None:
-        return None
-    for each in given if isinstance(given, list) else (given,):
-        if (each.topic, each.partition) == partition:
-            return each.offsets[0] if isinstance(each, RecordBatch) else each.offset
-    return None

@@ -9,6 +9,7 @@ import grpc
 import pytest
 
 from quorumlog.client import AsyncClient
+from quorumlog.client.consumer.core import ConsumerCore
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from tests.support.local_node import LocalNode, error_info
@@ -93,6 +94,21 @@ async def test_a_commit_does_not_examine_the_other_partitions_of_a_member(client
             for _ in range(3):
                 await consumer.commit({first: 0})
     assert work.total < 300
+
+
+async def test_a_consumer_finds_all_positions_in_one_pass_over_its_records(
+    client: AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ConsumerCore, "_check", lambda _: None)  # the invariants read all records
+    await client.create_topic("orders", 100)
+    async with client.producer() as producer:
+        await producer.send_many("orders", [b"x"] * 500, partition=7)
+    async with client.consumer("orders", group="billing", commit="manual") as consumer:
+        await consumer.getone()  # the others wait in the handover
+        with counting("consumer/handover.py", "consumer/group/") as work:
+            await consumer.commit()
+        assert work.total < 10_000
+        assert (await consumer.committed())["orders", 7] == 1
 
 
 async def test_a_large_group_is_described_in_slices(client: AsyncClient) -> None:

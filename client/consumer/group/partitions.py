@@ -103,7 +103,7 @@ class MemberPartitions:
     async def beat(self) -> None:
         """See Holdings: commit what is done, if there is any news."""
         if self.options.commit == "after":
-            offsets = self._news({partition: self._reading.done(partition) for partition in self._read})
+            offsets = self._news(self._reading.done(self._read))
             with self._settling(offsets, alone=True):
                 await self._commit({partition: self._grants[partition] for partition in offsets}, offsets)
 
@@ -125,7 +125,8 @@ class MemberPartitions:
     @property
     def unprocessed(self) -> int:
         """The number of offsets that were delivered and would be redelivered."""
-        return sum(self._reading.position(each) - self._reading.done(each) for each in self._read)
+        positions = self._reading.positions(self._read)
+        return sum(positions[each] - offset for each, offset in self._reading.done(positions).items())
 
     @property
     def _read(self) -> Collection[TopicPartition]:
@@ -179,7 +180,7 @@ class MemberPartitions:
     async def _claim(self, store: OffsetStore, grants: Mapping[TopicPartition, _Grant]) -> bool:
         """Begin where the program's own database says. False: the partitions are another's by now."""
         self._reading.hold(grants)
-        while any(map(self._reading.is_in_hand, grants)):  # noqa: ASYNC110
+        while self._reading.is_in_hand(grants):  # noqa: ASYNC110
             await asyncio.sleep(_LOOK_S)  # what the user has in hand is saved under the grant before
         claims = {partition: _claim_of(grant) for partition, grant in grants.items()}
         failures = 0
@@ -209,13 +210,13 @@ class MemberPartitions:
         self._returning |= grants
         self._reading.hold(grants)
         try:
-            while any(map(self._reading.is_in_hand, _kept(grants, self._grants))):  # noqa: ASYNC110
+            while self._reading.is_in_hand(_kept(grants, self._grants)):  # noqa: ASYNC110
                 await asyncio.sleep(_LOOK_S)  # the user may be on a thread of its own
             await self._call(self.options.on_revoked, _kept(grants, self._grants))
             kept = _kept(grants, self._grants)
             self._abandon(kept)
             if kept:
-                commits = [self._last_commit(partition) for partition in kept]
+                commits = self._last_commits(kept)
                 self._reading.end(kept)  # first: a later commit that named them would be refused as a whole
                 await self._stream.commit(commits, release=True, keep=self.options.commit == "manual")
             for partition in kept:
@@ -245,28 +246,21 @@ class MemberPartitions:
         """Return what to commit when the consumer leaves."""
         if self.options.commit == "manual":
             return []
-        return [self._last_commit(partition) for partition in self._read]
+        return self._last_commits(self._read)
 
-    def _last_commit(self, partition: TopicPartition) -> _Grant:
+    def _last_commits(self, partitions: Collection[TopicPartition]) -> list[_Grant]:
         """Return where another consumer begins if this one lets go now."""
-        offset = self._committed[partition]  # not looked at for "manual"
-        if self._is_undone:
-            return _commit_of(self._grants[partition], offset)
-        if self.options.commit == "after":
-            offset = self._reading.done(partition)
-        elif self.options.commit == "before":  # more may have been counted than the user has got
-            offset = self._reading.position(partition)
-        return _commit_of(self._grants[partition], offset)
+        offsets = self._committed  # not looked at for "manual"
+        if self.options.commit == "after" and not self._is_undone:
+            offsets = self._reading.done(partitions)
+        elif self.options.commit == "before" and not self._is_undone:
+            offsets = self._reading.positions(partitions)  # more may have been counted than the user has got
+        return [_commit_of(self._grants[partition], offsets[partition]) for partition in partitions]
 
     def _abandon(self, partitions: Iterable[TopicPartition]) -> None:
         """Take note of partitions whose records the user has got, and can commit no more."""
         if self.options.commit == "manual":
-            read = [partition for partition in partitions if self._is_read(partition)]
-            self._abandoned |= {
-                partition
-                for partition in read
-                if self._reading.position(partition) != self._committed[partition]
-            }
+            self._abandoned |= self._news(self.positions_in(partitions)).keys()
 
     async def _call(self, callback: OnPartitions | None, partitions: Iterable[TopicPartition]) -> None:
         """Call the user's function, if there is one; its exceptions are logged."""
@@ -290,7 +284,7 @@ class MemberPartitions:
         """
         if offsets is None:
             self._check_abandoned()
-            offsets = {partition: self._reading.position(partition) for partition in self._read}
+            offsets = self._reading.positions(self._read)
         # A repeat names the same grants: if the group was sent back meanwhile, it must not undo that.
         grants = {partition: self._grant(partition) for partition in offsets}
         deadline_s = time.monotonic() + self._connection.options.request_timeout_ms / 1000
@@ -360,7 +354,7 @@ class MemberPartitions:
         """Return where the user is, for given_out()."""
         if self.options.commit != "before":
             return {}
-        return {each: (self._grants[each], self._reading.position(each)) for each in self._read}
+        return {each: (self._grants[each], at) for each, at in self._reading.positions(self._read).items()}
 
     async def given_out(self, before: Mapping[TopicPartition, tuple[_Grant, int]]) -> None:
         """Take note that records go to the user. With commit="before" they count from now on.
@@ -440,7 +434,7 @@ class MemberPartitions:
 
     def positions_in(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the offset behind the last record that the user has got, in those of these that it reads."""
-        return {each: self._reading.position(each) for each in partitions if self._is_read(each)}
+        return self._reading.positions(filter(self._is_read, partitions))
 
     async def commit_gaps(self) -> None:
         """Commit the offsets without records that it has passed. The user has no uncommitted record."""
@@ -463,7 +457,7 @@ class MemberPartitions:
         """
         if offsets is None:
             self._check_abandoned()
-            offsets = {partition: self._reading.position(partition) for partition in self._read}
+            offsets = self._reading.positions(self._read)
         news = [each for each, offset in offsets.items() if offset != self._committed[each]]
         if not news:
             return None

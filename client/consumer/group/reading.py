@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+from quorumlog.client.base.records import Record, RecordBatch
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.core import ConsumerCore
 from quorumlog.client.consumer.cursor import Cursor, OnGap
-from quorumlog.client.consumer.handover import first_offset
 from quorumlog.proto import service_pb2
 from quorumlog.proto.token import Token
 
@@ -36,7 +36,9 @@ class GroupReading:
         for each in given:
             cursor = Cursor(each.topic, each.partition, each.offset, on_gap=self._on_gap)
             cursor.topic_id, cursor.token, cursor.fence = each.topic_id, token, each.granted_at
-            is_paused = cursor.topic_partition in self._core.paused - self._halted
+            is_paused = (
+                cursor.topic_partition in self._core.paused and cursor.topic_partition not in self._halted
+            )
             self._halted.discard(cursor.topic_partition)
             self.end([cursor.topic_partition])
             self._core.add(cursor, is_paused=is_paused)
@@ -80,19 +82,27 @@ class GroupReading:
         """The user has committed these: the records before them are done, also within a batch."""
         self._confirmed.update(offsets)
 
-    def is_in_hand(self, partition: TopicPartition) -> bool:
-        """Does the user work on a record of this partition?"""
-        return first_offset(self._core.handover.given, partition) is not None
+    def is_in_hand(self, partitions: Iterable[TopicPartition]) -> bool:
+        """Does the user work on a record of one of these partitions?"""
+        return not _first_offsets(self._core.handover.given).keys().isdisjoint(partitions)
 
-    def done(self, partition: TopicPartition) -> int:
-        """Return the offset up to which all records are done.
+    def done(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the offset of each partition up to which all records are done.
 
         The user may be on another thread: whatever happens after the first look only makes it less.
         """
-        position = self._core.position(partition)
+        offsets = self.positions(partitions)
         given = self._core.handover.given
-        in_hand = None if given is self._before[partition] else first_offset(given, partition)
-        return position if in_hand is None else min(position, max(in_hand, self._confirmed.get(partition, 0)))
+        for place, in_hand in _first_offsets(given).items():
+            partition = TopicPartition(*place)
+            if partition in offsets and given is not self._before[partition]:
+                offsets[partition] = min(offsets[partition], max(in_hand, self._confirmed.get(partition, 0)))
+        return offsets
+
+    def positions(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return position() of each partition, with one pass over the records that wait for the user."""
+        waiting, taken = _first_offsets(self._core.handover.waiting), self._core.taken
+        return {each: waiting[each] if each in waiting else taken(each) for each in partitions}
 
     def position(self, partition: TopicPartition) -> int:
         """Return the offset behind the last record that the user has got."""
@@ -107,3 +117,13 @@ class GroupReading:
     def taken(self, partition: TopicPartition) -> int:
         """Return the offset behind the last record that the user has got, or gets next."""
         return self._core.taken(partition)
+
+
+def _first_offsets(
+    given: Record[Any, Any] | RecordBatch | Sequence[Record[Any, Any]] | None,
+) -> dict[tuple[str, int], int]:
+    """Return the first offset of each partition in a record, a batch or a list of records."""
+    if isinstance(given, RecordBatch):
+        return {(given.topic, given.partition): given.offsets[0]}
+    records = [given] if isinstance(given, Record) else given or ()
+    return {(each.topic, each.partition): each.offset for each in reversed(records)}
