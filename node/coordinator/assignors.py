@@ -37,7 +37,8 @@ def sticky(topics: _Topics, readers: _Readers, current: Mapping[Place, int]) -> 
     for place in free:
         owners[place] = loads.least(place[0])
         loads.add(owners[place], 1)
-    _even_out(owners, loads)
+    if max(loads.of.values(), default=0) > min(loads.of.values(), default=0) + 1:
+        _even_out(owners, loads)
     return owners
 
 
