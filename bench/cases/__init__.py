@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from bench.cases import (
     backups,
+    bystanders,
     calls,
     compaction,
     consume,
@@ -14,6 +15,7 @@ from bench.cases import (
     failover,
     groups,
     growth,
+    idle_objects,
     joining,
     memory,
     opening,
@@ -70,6 +72,10 @@ CASES = (
     Case(("group-idle-1000",), groups.idle, timeout_s=400),
     Case(("processor",), groups.processing),
     Case(("queue-jobs",), queues.jobs),
+    Case(("bystander-tiny-records",), bystanders.tiny_records),
+    Case(("bystander-many-partitions",), bystanders.many_partitions, timeout_s=240),
+    Case(("idle-queues",), idle_objects.queues),
+    Case(("idle-groups",), idle_objects.groups),
     Case(("random-reads-1e5", "random-reads-1e7"), random_reads.random_reads, timeout_s=180),
     Case(("compact-1e6",), compaction.million_keys),
     Case(("compact-1e7",), compaction.ten_million_keys, timeout_s=600),

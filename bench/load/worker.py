@@ -4,10 +4,14 @@ JOB      {"job": "write", "kind", "addresses", "target", "connections"}
          {"job": "tail", "kind", "addresses", "target", "consumers"}
          {"job": "jobs", "kind", "addresses", "target"}
          {"job": "member", "addresses", "target", "group"}: it reads on, until it is killed
+         {"job": "flood", "addresses", "target"}: sends records of one or two bytes
+         {"job": "join", "addresses", "target"}: joins a new group, and leaves it
 -> {}    all clients are connected
 order    write: {"count", "most_s"} for each connection, one write at a time
          tail: {"count"}, records for each consumer
          jobs: {"count"}, of this process; connections are part of the work; times_s: when the last one ended
+         flood: {"count"}, records
+         join: {"group", "count"}, partitions to wait for
 answer   {"began_s", "ended_s", "times_s": [...]}, by a clock that all processes share
 """
 
@@ -32,6 +36,7 @@ from quorumlog.client import AsyncClient
 
 Work: TypeAlias = Callable[[dict[str, Any]], Awaitable[list[float]]]
 _PAYLOAD = bytes(100)
+_READING_MS = 3_000  # for a new member to open its streams
 
 
 @asynccontextmanager
@@ -99,7 +104,39 @@ async def _belonging(job: dict[str, Any]) -> AsyncIterator[Work]:
         reading.cancel()
 
 
-_JOBS = {"write": _writing, "tail": _reading, "jobs": _doing, "member": _belonging}
+@asynccontextmanager
+async def _flooding(job: dict[str, Any]) -> AsyncIterator[Work]:
+    async with AsyncClient(job["addresses"]) as client, client.producer() as producer:
+
+        async def work(order: dict[str, Any]) -> list[float]:
+            await producer.send_many(job["target"], [b"%d" % (each % 100) for each in range(order["count"])])
+            return []
+
+        yield work
+
+
+@asynccontextmanager
+async def _joining(job: dict[str, Any]) -> AsyncIterator[Work]:
+    async with AsyncClient(job["addresses"]) as client:
+
+        async def work(order: dict[str, Any]) -> list[float]:
+            async with client.consumer(job["target"], group=order["group"]) as consumer:
+                while len(await consumer.assignment()) < order["count"]:
+                    await consumer.getmany(200)
+                await consumer.getmany(_READING_MS)
+            return []
+
+        yield work
+
+
+_JOBS = {
+    "write": _writing,
+    "tail": _reading,
+    "jobs": _doing,
+    "member": _belonging,
+    "flood": _flooding,
+    "join": _joining,
+}
 
 
 async def _serve(job: dict[str, Any]) -> None:
