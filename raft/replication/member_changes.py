@@ -91,7 +91,8 @@ class MemberChanges:
         known = self._current.members.get(node_id)
         if known is not None and known.peer_address != peer_address:
             advice = f"if it has moved, run `quorumlog cluster set-address {node_id} {peer_address}`"
-            raise MembershipRefused(f"{node_id} is a member at {known.peer_address}: {advice}")
+            problem = f"{node_id} is a member at {known.peer_address}"
+            raise MembershipRefused(f"{problem}: {advice}; to replace it, remove it first")
         self._check_address_free(node_id, peer_address)
         if known is not None:
             pending.resolve(Committed(self._current.index, self._engine.term, None, self._durability.policy))
