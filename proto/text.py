@@ -6,8 +6,10 @@ A byte order mark (BOM) is dropped, and selects UTF-16 or UTF-32; without one, t
 from __future__ import annotations
 
 import codecs
+import errno
+import os
 import re
-from typing import Any, Final
+from typing import IO, Any, Final
 
 # UTF-32 first: its little-endian mark starts with that of UTF-16.
 _MARKS: Final = {
@@ -17,6 +19,7 @@ _MARKS: Final = {
     codecs.BOM_UTF16_BE: "utf-16-be",
     codecs.BOM_UTF8: "",
 }
+FILE_BYTES_MAX: Final = 16 << 20  # of a file that is read whole: settings, keys, offsets
 _DEPTH_MAX: Final = 32  # our files need 4 levels
 # tomllib takes quadratic time for the parts of a dotted key. No host name has as many.
 _DEEP_KEY: Final = r"""(?:\.[ \t]*(?:[\w-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*')[ \t]*){128}"""
@@ -62,6 +65,22 @@ class TextStream:
         if encoding := _MARKS.get(mark):
             self._decoder = codecs.getincrementaldecoder(encoding)()
         return start[len(mark) :]
+
+
+def read_whole(file: IO[bytes]) -> bytes:
+    """Return the content of a file that should be small. Raises OSError."""
+    content = file.read(FILE_BYTES_MAX + 1)
+    if len(content) > FILE_BYTES_MAX:
+        raise OSError(
+            errno.EFBIG, f"expected at most {FILE_BYTES_MAX >> 20} MiB", getattr(file, "name", None)
+        )
+    return content
+
+
+def read_path(path: str | os.PathLike[str]) -> bytes:
+    """Open a file, and return what read_whole() does. Raises OSError."""
+    with open(path, "rb") as file:
+        return read_whole(file)
 
 
 def utf8_of(content: bytes) -> bytes:

@@ -11,12 +11,14 @@ import datetime as dt
 import math
 import operator
 from collections.abc import Callable, Iterable, Mapping
+from itertools import islice
 from typing import Any, Final, TypeAlias, TypeVar
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from quorumlog.client.base.errors import InvalidRequest, WrongType
+from quorumlog.client.base.errors import InvalidName, InvalidRequest, RecordTooLarge, WrongType
+from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, RECORD_BYTES_MAX
 
 Content: TypeAlias = "bytes | bytearray | memoryview"
 Headers: TypeAlias = tuple[tuple[str, bytes], ...]
@@ -31,6 +33,8 @@ INT64_MAX: Final = 2**63 - 1
 OFFSET_MAX: Final = INT64_MAX  # no log gets there; the wire's field has one bit more
 PARTITION_MAX: Final = UINT32_MAX
 MS_MAX: Final = 2**31 - 1  # about 25 days: the longest timeout, here and in Kafka's clients
+HEADERS_MAX: Final = RECORD_BYTES_MAX // 4  # of a record: even an empty one takes four bytes
+_TOPIC_LENGTH_SENT: Final = 1_000  # the cluster explains its rules for names up to this length
 _MOST: Final = {  # by the type of a request's field
     FieldDescriptor.TYPE_UINT32: UINT32_MAX,
     FieldDescriptor.TYPE_UINT64: INT64_MAX,
@@ -79,7 +83,12 @@ def timeout_s(value_ms: object, name: str = "timeout_ms") -> float:
 
 
 def topic_name(value: object) -> str:
-    """Return a topic's name as a plain str; the cluster knows the rules for names. Raises WrongType."""
+    """Return a topic's name as a plain str; the cluster knows the rules for names.
+
+    Raises WrongType, InvalidName.
+    """
+    if isinstance(value, str) and len(value) > _TOPIC_LENGTH_SENT:
+        raise InvalidName(f"topic: expected at most 249 characters, got {len(value)}")
     return text("topic", value)
 
 
@@ -87,6 +96,10 @@ def text(name: str, value: object) -> str:
     """Return a plain str that can be sent. Raises WrongType, InvalidRequest."""
     if not isinstance(value, str):
         raise WrongType(f"{name}: expected a str, got {shown(value)}")
+    if len(value) > MESSAGE_BYTES_MAX:
+        raise InvalidRequest(
+            f"{name}: a request holds {MESSAGE_BYTES_MAX} bytes, got {len(value)} characters"
+        )
     return _utf8(name, value)
 
 
@@ -129,7 +142,10 @@ def header_pairs(headers: object) -> Headers:
     given = headers.items() if isinstance(headers, Mapping) else headers
     if not isinstance(given, Iterable):
         raise WrongType(f"headers: expected a mapping or (name, bytes) pairs, got {shown(headers)}")
-    return tuple(_header(pair) for pair in given)
+    pairs = tuple(islice(given, HEADERS_MAX + 1))
+    if len(pairs) > HEADERS_MAX:
+        raise RecordTooLarge(f"record: at most {HEADERS_MAX} headers")
+    return tuple(map(_header, pairs))
 
 
 def list_of(name: str, value: list[_Item] | None) -> list[_Item]:
@@ -190,7 +206,7 @@ def _utf8(name: str, value: str) -> str:
 def shown(value: object) -> str:
     """Return a short description of a value that may be anything."""
     try:
-        text = repr(value)
+        text = repr(value[:101] if type(value) in (str, bytes, list) else value)  # type: ignore[index]
     except Exception:  # noqa: BLE001 - the caller's own repr(): the message must name the argument anyway
         text = ""
     return text if 0 < len(text) <= 100 else f"a value of type {type(value).__name__}"

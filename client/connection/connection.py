@@ -34,7 +34,7 @@ from quorumlog.client.metrics.meter import Meter
 from quorumlog.client.tracing.activation import tracing_of
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
-from quorumlog.proto.protocol import DEFAULT_SERVERS, UPGRADE_STEP
+from quorumlog.proto.protocol import DEFAULT_SERVERS, MESSAGE_BYTES_MAX, UPGRADE_STEP
 from quorumlog.proto.token import NO_TOKEN, Token
 
 log = logging.getLogger("quorumlog.client")
@@ -243,6 +243,8 @@ class Connection:
         node when the first is silent. `node`: the address to ask, and no other; or a function that chooses it
         for each attempt. `suggesting`: UnknownTopic names similar topics, which takes another call.
         """
+        if not record_bytes(request) and (size := request.ByteSize()) > MESSAGE_BYTES_MAX:
+            raise errors.InvalidRequest(f"request: at most {MESSAGE_BYTES_MAX} bytes, got {size}")
         deadline = deadline or self.deadline()
         began_s = time.monotonic()
         try:

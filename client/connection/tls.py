@@ -11,6 +11,7 @@ from quorumlog.client.base import errors
 from quorumlog.proto.identity import is_name
 from quorumlog.proto.key_types import why_unusable
 from quorumlog.proto.login.authorization import PASSWORD_BYTES_MAX, basic, bearer, user_of
+from quorumlog.proto.text import read_path
 
 if TYPE_CHECKING:
     import ssl
@@ -135,8 +136,7 @@ class Tls:
     def _read(self, file: tuple[str, str | os.PathLike[str]]) -> bytes:
         option, path = file
         try:
-            with open(path, "rb") as opened:
-                content = opened.read()
+            content = read_path(path)
         except OSError as error:
             raise errors.UnknownOption(f"tls: {option}: {path}: {error.strerror}") from error
         if b"-----BEGIN " not in content:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, TypeAlias
+from itertools import islice
+from typing import Any, Final, Literal, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import (
@@ -36,6 +37,8 @@ Consistency: TypeAlias = Literal["session", "committed", "linearizable"]
 # str: a token's text form; int: a Raft index (deprecated)
 After: TypeAlias = "bytes | str | int | RecordMetadata | BatchMetadata | None"
 End: TypeAlias = "Start | Offsets | None"
+
+_PARTITIONS_MAX: Final = 20_000
 
 CONSISTENCIES = {
     "committed": service_pb2.CONSISTENCY_COMMITTED,
@@ -146,4 +149,7 @@ def _partition_numbers(partitions: object) -> tuple[int, ...] | None:
         return None
     if isinstance(partitions, str) or not isinstance(partitions, Iterable):
         raise WrongType(f"partitions: expected whole numbers, got {shown(partitions)}")
-    return tuple(map(partition_number, partitions))
+    numbers = tuple(map(partition_number, islice(partitions, _PARTITIONS_MAX + 1)))
+    if len(numbers) > _PARTITIONS_MAX:
+        raise errors.UnknownPartition(f"partitions: a cluster has at most {_PARTITIONS_MAX}, got more")
+    return numbers

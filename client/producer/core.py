@@ -45,6 +45,7 @@ REQUEST_BYTES = MIB  # a request takes no further batch above this
 # A body may take 8 MiB at most, and one record of 1 MiB may come on top of what a batch already holds.
 LARGEST_BATCH_BYTES = 4 * MIB
 
+_HEADER_BYTES = 4  # that a header takes in a batch beside its name and value
 MAX_FAILED_KEPT = 10_000  # batches, for a user who never flushes; beyond it only the count goes on
 
 CODECS = {
@@ -193,7 +194,7 @@ class ProducerCore:
         `expected_end`: the offset that it must get. `delay_ms`: it is a job that waits for so long. Such a
         record is a batch of its own.
         """
-        size = self.check_size(value, key, headers) + RECORD_OVERHEAD_BYTES
+        size = self.check_size(value, key, headers) + RECORD_OVERHEAD_BYTES + len(headers) * _HEADER_BYTES
         deadline_s = self._deadline_s(now_s)
         stream = self._stream(topic, partition)
         is_full = stream.open is not None and stream.open.size + size > self.options.max_batch_size

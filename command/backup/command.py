@@ -5,7 +5,6 @@ from __future__ import annotations
 import datetime as dt
 from collections.abc import Mapping
 from dataclasses import asdict
-from pathlib import Path
 from typing import Any
 
 import click
@@ -26,7 +25,7 @@ from quorumlog.command.terminal.output import (
     say,
     sized,
 )
-from quorumlog.proto.text import BadText, text_of
+from quorumlog.proto.text import BadText, read_path, text_of
 
 _TARGET = click.argument("target", metavar="TARGET")
 _ID = click.option("--id", "backup_id", default="", metavar="ID", help="which backup (default: the newest)")
@@ -248,7 +247,7 @@ def _cluster_of(options: Options) -> dict[str, Any]:
 def keys_of(options: Options) -> str:
     """Read the keys here: the file may be a pipe that only this process has."""
     try:
-        return text_of(Path(options.key_file).read_bytes()) if options.key_file else ""
+        return text_of(read_path(options.key_file)) if options.key_file else ""
     except BadText as error:
         raise click.UsageError(f"--key-file {options.key_file}: {error}") from None
 

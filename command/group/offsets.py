@@ -106,10 +106,11 @@ async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition,
 def _read(name: str) -> dict[TopicPartition, int]:
     from quorumlog.client.base.errors import UnknownOption
     from quorumlog.command.group.offsets_file import parse_offsets
+    from quorumlog.proto.text import read_whole
 
     try:
         with click.open_file(name, "rb") as file:
-            return parse_offsets(file.read())
+            return parse_offsets(read_whole(file))
     except ValueError as error:
         raise UnknownOption(f"--from-file: {error}") from None
 

@@ -26,12 +26,13 @@ def load_profiles() -> Profiles:
     """Read the profiles; none if there is no file. Raises UnknownOption, OSError."""
     from quorumlog.client.base.errors import UnknownOption
     from quorumlog.command.shell.profiles import Profiles, parse_profiles
+    from quorumlog.proto.text import read_path
 
     path = profile_path()
     if path is None:
         return Profiles()
     try:
-        return parse_profiles(path.read_bytes())
+        return parse_profiles(read_path(path))
     except (FileNotFoundError, NotADirectoryError):
         return Profiles()
     except ValueError as error:  # including invalid TOML

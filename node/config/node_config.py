@@ -23,7 +23,7 @@ from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.config.settings import ENVIRONMENT_PREFIX, SETTINGS, Setting, nearest
 from quorumlog.node.logs.output import Format
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.proto.text import BadText, toml_of
+from quorumlog.proto.text import BadText, read_path, toml_of
 
 CLUSTER_ID_BYTES = 16
 
@@ -217,7 +217,7 @@ def effective(given: Mapping[str, Given]) -> str:
 
 def _from_file(path: Path) -> dict[str, Given]:
     try:
-        document = toml_of(path.read_bytes())
+        document = toml_of(read_path(path))
     except OSError as error:
         raise ConfigError(str(path), "", f"cannot be read: {error.strerror}") from error
     except BadText as error:

@@ -24,6 +24,7 @@ from cryptography.x509.oid import NameOID
 from quorumlog.node.config.node_config import ConfigError, TlsConfig
 from quorumlog.proto.identity import BadIdentity, Identity, identify
 from quorumlog.proto.key_types import why_unusable
+from quorumlog.proto.text import read_path
 
 logger = logging.getLogger(__name__)
 
@@ -143,7 +144,7 @@ class Certificates:
 
     def _load(self, generation: int) -> Loaded:
         stamp = _stamp(self._files)
-        certificate, key, authority = (path.read_bytes() for path in _paths(self._files))
+        certificate, key, authority = map(read_path, _paths(self._files))
         accepting, dialling = self._context(ssl.PROTOCOL_TLS_SERVER), self._context(ssl.PROTOCOL_TLS_CLIENT)
         serving = self._context(ssl.PROTOCOL_TLS_SERVER)
         serving.verify_mode = ssl.CERT_OPTIONAL

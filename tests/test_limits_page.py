@@ -1,0 +1,37 @@
+"""docs/limits.md has the values that the code enforces."""
+
+import pkgutil
+from pathlib import Path
+
+import pytest
+
+ROWS = {
+    "headers of a record": "client.base.arguments:HEADERS_MAX",
+    "partitions of a topic": "machine.topics:MAX_PARTITIONS_PER_TOPIC",
+    "partitions of all topics": "machine.topics:MAX_PARTITIONS",
+    "archive files of all topics": "machine.archive.archives:MAX_FILES",
+    "offsets in pending redactions": "machine.archive.redactions:MAX_OFFSETS",
+    "partitions of one producer": "machine.producer.producers:MAX_STREAMS_PER_PRODUCER",
+    "named producers": "machine.producer.producers:MAX_NAMES",
+    "bodies together": "proto.protocol:TRANSACTION_BYTES_MAX",
+    "groups and queues together": "machine.group.groups:MAX_GROUPS",
+    "partitions of all groups": "machine.group.groups:MAX_PARTITIONS",
+    "members of a group": "machine.group.memberships:MAX_MEMBERS_PER_GROUP",
+    "members of all groups": "machine.group.memberships:MAX_MEMBERS",
+    "subscriptions of all members": "machine.group.memberships:MAX_ALL_JOINS",
+    "patterns with `*` in a subscription": "machine.group.memberships:MAX_GLOBS",
+    "users": "machine.access:MAX_USERS",
+    "roles": "machine.access:MAX_ROLES",
+    "grants": "machine.access:MAX_GRANTS",
+    "quotas": "machine.settings:MAX_QUOTAS",
+    "request or response": "proto.protocol:MESSAGE_BYTES_MAX",
+    "batches in a request": "proto.protocol:PRODUCE_BATCHES_MAX",
+    "members of a cluster, including learners": "raft.engine.membership:MEMBERS_MAX",
+}
+
+
+@pytest.mark.parametrize("row", ROWS)
+def test_the_page_has_the_enforced_value(row):
+    page = (Path(__file__).parents[1] / "docs/limits.md").read_text()
+    value = pkgutil.resolve_name(f"quorumlog.{ROWS[row]}")
+    assert f"| {row} | {f'{value >> 20} MiB' if value >= 1 << 20 else f'{value:,}'} |" in page
