@@ -10,13 +10,15 @@ from collections.abc import Sequence
 from typing import Final, TypeAlias
 
 from quorumlog.client.base.arguments import shown, topic_name
-from quorumlog.client.base.errors import PermissionDenied, UnknownTopic, WrongType
+from quorumlog.client.base.errors import InvalidRequest, PermissionDenied, UnknownTopic, WrongType
 from quorumlog.client.connection.connection import Connection
+from quorumlog.client.consumer.group.expressions import Expressions
 from quorumlog.proto import service_pb2
 
 log = logging.getLogger("quorumlog.client")
 
-_NAMES_MAX: Final = 50_000  # characters; a node takes 64 KiB for a member
+_NAMES_MAX: Final = 65_000  # bytes; a node takes 64 KiB for a member
+_NAME_OVERHEAD: Final = 2
 
 TopicChoice: TypeAlias = "str | re.Pattern[str]"
 
@@ -55,12 +57,17 @@ class Subscription:
         self._connection = connection
         texts = [topic for topic in topics if isinstance(topic, str)]
         self.patterns = [text for text in texts if "*" in text]
-        self.expressions = [topic for topic in topics if isinstance(topic, re.Pattern)]
+        self._matcher = Expressions([topic for topic in topics if isinstance(topic, re.Pattern)])
         self._named = [text for text in texts if "*" not in text]
         self._matching: list[str] = []
         self._denied: set[str] = set()  # they match, and this client may not read them
         self._reported: set[str] = set()  # by tolerates()
         self._refreshing = asyncio.Lock()
+
+    @property
+    def expressions(self) -> list[re.Pattern[str]]:
+        """The regular expressions, and the patterns that are matched here."""
+        return self._matcher.expressions
 
     @property
     def names(self) -> list[str]:
@@ -91,35 +98,39 @@ class Subscription:
         async with self._refreshing:
             patterns = self.patterns if with_patterns else []
             expressions = [*self.expressions, *(re.compile(fnmatch.translate(each)) for each in patterns)]
-            await self._match(expressions, check_all=True)
+            matcher = Expressions(expressions) if patterns else self._matcher
+            await self._match(matcher, check_all=True)
             if patterns and (self._matching or not is_new):
                 log.warning("%s: only the matching topics that this client may read are subscribed", patterns)
-                self.patterns, self.expressions = [], expressions
+                self.patterns, self._matcher = [], matcher
 
     async def refresh(self) -> bool:
         """Find the topics that match an expression; return whether they are others than before."""
         async with self._refreshing:
             self._reported &= self._denied
-            return await self._match(self.expressions, check_all=False)
+            return await self._match(self._matcher, check_all=False)
 
-    async def _match(self, expressions: Sequence[re.Pattern[str]], *, check_all: bool) -> bool:
+    async def _match(self, matcher: Expressions, *, check_all: bool) -> bool:
         """`check_all`: ask for each topic whether it may be read, not only for those denied before."""
-        if not expressions:
+        if not matcher.expressions:
             return False
         # An older state could lack a topic, and its partitions would be given back.
         request = service_pb2.ListTopicsRequest(consistency=service_pb2.CONSISTENCY_LINEARIZABLE)
         names = [topic.name for topic in (await self._connection.call(request)).topics]
-        matching = [name for name in names if any(each.fullmatch(name) for each in expressions)]
+        matching = await matcher.matching(names)
         denied: set[str] = set()
         for name in [each for each in matching if check_all or each in self._denied]:
             if (error := await why_unreadable(self._connection, name)) and self.tolerates(name, error):
                 denied.add(name)
         self._denied = denied
         matching = [name for name in matching if name not in denied]
-        if self._matching and sum(map(len, matching)) > _NAMES_MAX:
-            log.warning(
-                "%d topics match, more than a consumer can name: new ones are left out", len(matching)
-            )
+        if (size := sum(len(name) + _NAME_OVERHEAD for name in matching)) > _NAMES_MAX:
+            problem = f"{len(matching)} topics match, with {size} bytes of names: at most {_NAMES_MAX}"
+            if not self._matching:
+                raise InvalidRequest(
+                    f"subscription: {problem}", hint="use a pattern with *, such as 'orders.*'"
+                )
+            log.warning("%s; new topics are left out", problem)
             return False
         before, self._matching = self._matching, matching
         return matching != before

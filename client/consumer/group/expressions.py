@@ -1,0 +1,94 @@
+"""Matches topic names against regular expressions without holding up the program.
+
+`re` cannot be interrupted and keeps the GIL, so a thread would not help. An expression that may backtrack for
+long runs in a child process, once for each name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import re
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+log = logging.getLogger("quorumlog.client")
+
+MATCH_S = 2.0  # for one name
+_START_S: Final = 10.0
+_CHILD: Final = """
+import json, re, signal, sys
+expressions, names = json.load(sys.stdin)
+expressions = [re.compile(*each) for each in expressions]
+print(flush=True)
+for name in names:
+    getattr(signal, "alarm", int)(60)  # the parent may be killed meanwhile
+    print(int(any(each.fullmatch(name) for each in expressions)), flush=True)
+"""
+
+
+class Expressions:
+    """The regular expressions of a subscription. A name that takes longer than MATCH_S does not match."""
+
+    def __init__(self, expressions: Sequence[re.Pattern[str]]) -> None:
+        self.expressions = list(expressions)
+        self._verdicts: dict[str, bool] = {}
+
+    async def matching(self, names: Sequence[str]) -> list[str]:
+        """Return the names that match an expression as a whole."""
+        self._verdicts = verdicts = {name: self._verdicts[name] for name in names if name in self._verdicts}
+        while new := [name for name in names if name not in verdicts]:
+            if all(map(_is_quick, self.expressions)) or not await self._match_in_child(new):
+                for name in new:
+                    verdicts[name] = any(each.fullmatch(name) for each in self.expressions)
+        return [name for name in names if verdicts[name]]
+
+    async def _match_in_child(self, names: Sequence[str]) -> bool:
+        """Match names up to the first that takes too long. False: this program cannot start Python."""
+        pipe = asyncio.subprocess.PIPE
+        if getattr(sys, "frozen", False) or "python" not in (sys.executable or "").lower():
+            return False
+        try:
+            words = sys.executable, "-I", "-S", "-c", _CHILD
+            child = await asyncio.create_subprocess_exec(*words, stdin=pipe, stdout=pipe)
+        except (OSError, NotImplementedError):
+            return False
+        assert child.stdin is not None
+        assert child.stdout is not None
+        try:
+            expressions = [(each.pattern, each.flags) for each in self.expressions]
+            child.stdin.write(json.dumps([expressions, names]).encode())
+            child.stdin.close()
+            if not await _line(child.stdout, _START_S):
+                return False
+            for name in names:
+                verdict = await _line(child.stdout, MATCH_S)
+                self._verdicts[name] = verdict.startswith(b"1")
+                if not verdict:
+                    log.warning("topic %s is left out: matching it takes more than %g s", name, MATCH_S)
+                    break
+            return True
+        finally:
+            with suppress(ProcessLookupError):
+                child.kill()
+            await child.communicate()
+
+
+async def _line(output: asyncio.StreamReader, timeout_s: float) -> bytes:
+    """Return the next line, or nothing. A program that blocks its event loop must not use up the time."""
+    for _ in range(10):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s / 10):
+                return await output.readline()
+    return b""
+
+
+def _is_quick(expression: re.Pattern[str]) -> bool:
+    """Say whether matching takes at most quadratic time. In doubt it does not."""
+    text = expression.pattern
+    repeats, choices = sum(map(text.count, "*+{")), sum(map(text.count, "?|"))
+    has_repeated_group = bool(re.search(r"\)[*+{]", text)) or bool(expression.flags & re.VERBOSE)
+    return repeats <= 2 and choices <= 4 and not has_repeated_group
