@@ -17,6 +17,9 @@ Only a seek of the group overrides a row. Its stamp lies between the fences befo
 the first claim after it finds a lower fence, and no later claim does. A restore from a backup works the
 same way: the first claim after it lowers the row to where the restored partition ended, since the offsets
 from there on have new records.
+
+The column `mark` holds the saved offset with the times of its record. While it matches `next_offset`,
+the consumer checks it against the log: see consumer/history.py. A table without that column is not checked.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from quorumlog.client.base.errors import GroupFenced, UnknownOption
@@ -31,15 +35,18 @@ from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.group.options import Claim
 from quorumlog.client.consumer.group.partitions import DetailedClaim
+from quorumlog.client.consumer.history import Mark
 
 _TABLE: Final = "quorumlog_offsets"
 _COLUMNS: Final = (
     "consumers varchar(249) not null, topic varchar(249) not null, part integer not null, "
     "source varchar(64) not null, next_offset bigint not null, fence bigint not null, "
-    "primary key (consumers, topic, part)"
+    "mark varchar(64), primary key (consumers, topic, part)"
 )
 _KEY: Final = "consumers = ? and topic = ? and part = ?"
 _CREATE: Final = f"create table if not exists {{table}} ({_COLUMNS})"
+_ADD_MARK: Final = "alter table {table} add column mark varchar(64)"
+_NO_ROWS: Final = "select * from {table} where 1 = 0"
 _CLAIM: Final = (
     "update {table} set next_offset = case when fence < ? then ? else next_offset end, fence = ? "
     f"where {_KEY} and source = ? and fence <= ?"
@@ -48,11 +55,13 @@ _REWIND: Final = (  # it locks the row even if the offset is not ahead yet
     "update {table} set next_offset = case when next_offset > ? then ? else next_offset end "
     f"where {_KEY} and fence < ?"
 )
-_FIND: Final = f"select next_offset, source from {{table}} where {_KEY}"
+_FIND: Final = f"select * from {{table}} where {_KEY}"
 _BEGIN: Final = (
     "insert into {table} (fence, next_offset, source, consumers, topic, part) values (?, ?, ?, ?, ?, ?)"
 )
 _RENEW: Final = f"update {{table}} set fence = ?, next_offset = ?, source = ? where {_KEY}"
+_UNMARK: Final = f"update {{table}} set mark = null where {_KEY}"
+_SAVE_MARKED: Final = f"update {{table}} set next_offset = ?, mark = ? where {_KEY} and fence = ?"
 _SAVE: Final = f"update {{table}} set next_offset = ? where {_KEY} and fence = ?"
 
 
@@ -67,6 +76,8 @@ class _Offsets:
         self._table = table
         self._group = ""
         self._fences: dict[TopicPartition, int] = {}
+        self._has_marks = False  # the table has that column
+        self._history_marks: dict[TopicPartition, Mark] = {}  # of the last claim: the consumer checks them
         self._on_fenced: Callable[[], None] = lambda: None  # set by the consumer, which rewinds
 
     def _row(self, place: TopicPartition) -> tuple[str, str, int]:
@@ -82,6 +93,20 @@ class _Offsets:
         restored_ends = claim.restored_ends if isinstance(claim, DetailedClaim) else ()
         return [(end, end, *self._row(place), fence) for fence, end in restored_ends]
 
+    def _resumed(self, place: TopicPartition, row: Mapping[str, Any]) -> int:
+        """Return the offset of a row that is claimed, and keep its mark."""
+        offset = int(row["next_offset"])
+        if (row.get("mark") or "").startswith(f"{offset}/"):
+            self._history_marks[place] = Mark(*map(int, row["mark"].split("/")))
+        return offset
+
+    def _saving(self, place: TopicPartition, mark: Mark) -> tuple[str, tuple[object, ...]]:
+        """Return the statement that saves an offset, and its values."""
+        where = *self._row(place), self._fences.get(place, -1)
+        if not self._has_marks:
+            return _SAVE, (mark.offset, *where)
+        return _SAVE_MARKED, (mark.offset, "/".join(map(str, mark)), *where)
+
     def _refused(self, place: TopicPartition) -> GroupFenced:
         """The transaction is undone for all its partitions, so a later save would skip records in them."""
         self._fences.clear()
@@ -92,14 +117,15 @@ class _Offsets:
         name = f"{place.topic}/{place.partition}"
         return GroupFenced(f"{name}: another consumer of {self._group} has it: undo the transaction")
 
-    def _last(self, records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, int]:
-        """Return the offset behind the last record of each partition. Raises GroupFenced."""
-        found: dict[TopicPartition, int] = {}
+    def _last(self, records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, Mark]:
+        """Return the mark after the last record of each partition. Raises GroupFenced."""
+        found: dict[TopicPartition, Mark] = {}
         for record in records:
             place = TopicPartition(record.topic, record.partition)
             if record.fence and record.fence != self._fences.get(place):  # read before a rebalance
                 raise self._refused(place)
-            found[place] = max(record.offset + 1, found.get(place, 0))
+            if place not in found or record.offset >= found[place].offset:
+                found[place] = Mark.after(record)
         return found
 
 
@@ -115,15 +141,21 @@ class SqlOffsets(_Offsets):
             except Exception:  # noqa: BLE001 - PostgreSQL fails all but one of those that create it together
                 connection.rollback()
                 self._execute(connection, _CREATE)
+            is_current = "mark" in _columns(self._execute(connection, _NO_ROWS))
             connection.commit()
+            if not is_current:
+                with suppress(Exception):  # another worker was faster, or this user does not own the table
+                    self._execute(connection, _ADD_MARK)
+                    connection.commit()
         finally:
             connection.close()
 
     def claim(self, group: str, claims: Mapping[TopicPartition, Claim]) -> dict[TopicPartition, int]:
         """See group.options.OffsetStore. The consumer calls it, in a thread."""
-        self._group = group
+        self._group, self._history_marks = group, {}
         connection = self._connect()
         try:
+            self._has_marks = "mark" in _columns(self._execute(connection, _NO_ROWS))
             found = {place: self._claim(connection, place, claim) for place, claim in claims.items()}
             connection.commit()
         finally:
@@ -137,9 +169,9 @@ class SqlOffsets(_Offsets):
         Raises GroupFenced if another consumer has one of the partitions. Roll the transaction back then, and
         discard the records that you still hold: the consumer resumes at the offsets in the database.
         """
-        for place, offset in self._last(records).items():
-            row = self._row(place)
-            if self._execute(connection, _SAVE, offset, *row, self._fences.get(place, -1)).rowcount != 1:
+        for place, mark in self._last(records).items():
+            statement, values = self._saving(place, mark)
+            if self._execute(connection, statement, *values).rowcount != 1:
                 raise self._refused(place)
 
     def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int:
@@ -147,16 +179,19 @@ class SqlOffsets(_Offsets):
         for values in self._rewinding(place, claim):
             self._execute(connection, _REWIND, *values)
         is_claimed = self._execute(connection, _CLAIM, *self._claiming(place, claim)).rowcount == 1
-        found = self._execute(connection, _FIND, *row).fetchone()
+        cursor = self._execute(connection, _FIND, *row)
+        columns, found = _columns(cursor), cursor.fetchone()
         if found is None:
             self._execute(connection, _BEGIN, *start, *row)
             return claim.offset
-        offset, source = found.values() if isinstance(found, Mapping) else found
+        found = dict(zip(columns, found.values() if isinstance(found, Mapping) else found, strict=True))
         if is_claimed:
-            return int(offset)
-        if source == claim.source:
+            return self._resumed(place, found)
+        if found["source"] == claim.source:
             raise self._fenced(place)
         self._execute(connection, _RENEW, *start, *row)  # it is of a topic or a log that is gone
+        if self._has_marks:
+            self._execute(connection, _UNMARK, *row)
         return claim.offset
 
     def _execute(self, connection: Any, statement: str, *values: object) -> Any:
@@ -169,6 +204,12 @@ class SqlOffsets(_Offsets):
         cursor = connection.cursor()
         cursor.execute(_in_style(statement, _paramstyle(connection, cursor)), values)
         return cursor
+
+
+def _columns(cursor: Any) -> list[str]:
+    """Return the names of a result's columns. SQLAlchemy's result has no description."""
+    names = [each[0] for each in cursor.description] if hasattr(cursor, "description") else cursor.keys()
+    return [name.lower() for name in names]
 
 
 def _paramstyle(connection: Any, cursor: Any) -> str:
@@ -192,18 +233,23 @@ class AsyncpgOffsets(_Offsets):
         """Create the table if it is not there."""
         connection = await self._connect()
         try:
-            await connection.execute(self._sql(_CREATE))
-        except Exception:  # noqa: BLE001 - see SqlOffsets.create_table()
-            await connection.execute(self._sql(_CREATE))
+            try:
+                await connection.execute(self._sql(_CREATE))
+            except Exception:  # noqa: BLE001 - see SqlOffsets.create_table()
+                await connection.execute(self._sql(_CREATE))
+            if not await self._finds_marks(connection):
+                with suppress(Exception):
+                    await connection.execute(self._sql(_ADD_MARK))
         finally:
             await connection.close()
 
     async def claim(self, group: str, claims: Mapping[TopicPartition, Claim]) -> dict[TopicPartition, int]:
         """See group.options.OffsetStore."""
-        self._group = group
+        self._group, self._history_marks = group, {}
         connection = await self._connect()
         try:
             async with connection.transaction():
+                self._has_marks = await self._finds_marks(connection)
                 found = {
                     place: await self._claim(connection, place, claim) for place, claim in claims.items()
                 }
@@ -214,11 +260,14 @@ class AsyncpgOffsets(_Offsets):
 
     async def save(self, connection: Any, *records: Record[Any, Any]) -> None:
         """See SqlOffsets.save()."""
-        for place, offset in self._last(records).items():
-            row = self._row(place)
-            done = await connection.execute(self._sql(_SAVE), offset, *row, self._fences.get(place, -1))
-            if done != "UPDATE 1":
+        for place, mark in self._last(records).items():
+            statement, values = self._saving(place, mark)
+            if await connection.execute(self._sql(statement), *values) != "UPDATE 1":
                 raise self._refused(place)
+
+    async def _finds_marks(self, connection: Any) -> bool:
+        query = "select 1 from pg_attribute where attrelid = to_regclass($1) and attname = 'mark'"
+        return bool(await connection.fetchval(query, self._table))
 
     async def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int:
         row, start = self._row(place), (claim.fence, claim.offset, claim.source)
@@ -227,11 +276,13 @@ class AsyncpgOffsets(_Offsets):
         done = await connection.execute(self._sql(_CLAIM), *self._claiming(place, claim))
         found = await connection.fetchrow(self._sql(_FIND), *row)
         if done == "UPDATE 1":
-            return int(found["next_offset"])
+            return self._resumed(place, found)
         if found is None:
             await connection.execute(self._sql(_BEGIN), *start, *row)
         elif found["source"] != claim.source:  # of a topic or a log that is gone
             await connection.execute(self._sql(_RENEW), *start, *row)
+            if self._has_marks:
+                await connection.execute(self._sql(_UNMARK), *row)
         else:
             raise self._fenced(place)
         return claim.offset

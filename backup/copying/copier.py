@@ -15,6 +15,7 @@ from quorumlog.client.base.errors import GuardFailed, OffsetOutOfRange, Timeout,
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.consumer import AsyncConsumer
+from quorumlog.client.consumer.history import diverged
 from quorumlog.client.describe import Topic
 from quorumlog.client.producer.core import CODECS
 from quorumlog.client.transaction.transactor import Conditions, Transactor
@@ -104,13 +105,21 @@ class Copier:
     async def _copy(self, topic: Topic, ledger: Ledger) -> bool:
         """Copy from the positions on. False: the source has changed, so look at it again."""
         async with self._source.consumer(
-            topic.name, end=None if self._plan.follow else "latest", consistency="linearizable"
+            topic.name,
+            partitions=range(len(topic.partitions)),  # the copy needs a new one first
+            end=None if self._plan.follow else "latest",
+            consistency="linearizable",
         ) as consumer:
             # The consumer has looked the name up by itself, and may have found another topic.
             now = await self._describe()
             if _shape(now) != _shape(topic):
                 return False
             await self._resume(consumer, now)
+            if partitions := await diverged(self._source._connection, topic.name, ledger.marks):
+                problem = (
+                    f"{topic.name}/{partitions[0]} was rolled back: it has other records than were copied"
+                )
+                raise CopyRefused(problem, hint=OTHER_NAME)
             look_s = time.monotonic() + LOOK_S
             while not consumer.finished:
                 await self._write(await consumer.getmany(max_records=_RECORDS_AT_ONCE), ledger)

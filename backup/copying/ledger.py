@@ -14,7 +14,9 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from quorumlog.client.aio import AsyncClient
+from quorumlog.client.base import records
 from quorumlog.client.base.errors import QuorumlogError, UnknownTopic
+from quorumlog.client.consumer.history import Mark
 from quorumlog.client.describe import Topic
 from quorumlog.proto.batch import Record
 
@@ -43,6 +45,7 @@ class Ledger:
         """`origin` identifies the source's cluster and topic."""
         self.name = f"{copy.name}.copy-positions"
         self.copy = copy
+        self.marks: dict[int, Mark] = {}  # of the positions in the source, after open()
         self._client = client
         self._origin = origin
 
@@ -58,10 +61,13 @@ class Ledger:
             raise self._foreign()
         return {partition: position async for partition, position in self._read(POSITIONS)}
 
-    def record(self, kind: int, partition: int, positions: Sequence[Position], now_ms: int) -> Record:
-        """Return a record for the ledger's partition `kind`."""
+    def record(
+        self, kind: int, partition: int, positions: Sequence[Position], now_ms: int, last: records.Record
+    ) -> Record:
+        """Return a record for the ledger's partition `kind`. `last`: the last one that is copied."""
         key = f"{self.copy.topic_id}/{partition}" + (f"/{positions[0].source}" if kind == GAPS else "")
-        value = json.dumps({"origin": self._origin, "positions": positions}, separators=(",", ":"))
+        content = {"origin": self._origin, "positions": positions, "times": Mark.after(last)[1:]}
+        value = json.dumps(content, separators=(",", ":"))
         return Record(value.encode(), key.encode(), timestamp_ms=now_ms)
 
     async def translate(self, offsets: Mapping[int, int]) -> dict[int, int]:
@@ -84,6 +90,7 @@ class Ledger:
                     value = json.loads(record.value or b"")
                     origin = value["origin"]
                     positions = [Position(int(source), int(target)) for source, target in value["positions"]]
+                    times = [int(each) for each in value.get("times", [0])][:2]
                 except (ValueError, KeyError, TypeError):
                     raise self._foreign() from None
                 if topic_id != self.copy.topic_id:
@@ -92,6 +99,8 @@ class Ledger:
                     problem = "is a copy of another topic, or of an earlier one with the same name"
                     raise CopyRefused(f"{self.copy.name} {problem}", hint=OTHER_NAME)
                 for position in positions:
+                    if kind == POSITIONS:
+                        self.marks[partition] = Mark(position.source, *times)
                     yield partition, position
 
     def _foreign(self) -> CopyRefused:

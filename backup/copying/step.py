@@ -25,6 +25,7 @@ class Step:
         self._before = before
         self._size = 0
         self._records: dict[int, list[batch.Record]] = {}
+        self._last: dict[int, Record] = {}
         self._gaps: dict[int, list[Position]] = {}
 
     def add(self, record: Record) -> bool:
@@ -39,6 +40,7 @@ class Step:
             self._gaps.setdefault(number, []).append(Position(record.offset, position.target))
         self._records.setdefault(number, []).append(copy)
         self.after[number] = Position(record.offset + 1, position.target + 1)
+        self._last[number] = record
         self._size = size
         self.count += 1
         return True
@@ -48,7 +50,11 @@ class Step:
         placed = [_placed(ledger.copy.name, number, each, codec) for number, each in self._records.items()]
         positions = {number: [position] for number, position in self.after.items()}
         for kind, entries in ((POSITIONS, positions), (GAPS, self._gaps)):
-            if records := [ledger.record(kind, number, each, now_ms) for number, each in entries.items()]:
+            records = [
+                ledger.record(kind, number, each, now_ms, self._last[number])
+                for number, each in entries.items()
+            ]
+            if records:
                 placed.append(_placed(ledger.name, kind, records, batch_pb2.CODEC_NONE))
         return placed
 

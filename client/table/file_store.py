@@ -13,6 +13,7 @@ from typing import Final
 
 from quorumlog.client.base.errors import InvalidRequest
 from quorumlog.client.base.records import Record
+from quorumlog.client.consumer.history import Mark, marks_of
 from quorumlog.client.table.entry import TableEntry
 
 _SCHEMA: Final = """
@@ -22,10 +23,16 @@ pragma synchronous = normal;
 create table if not exists quorumlog_table
     (key blob primary key, value blob, partition integer, offset integer, timestamp_ms integer) without rowid;
 create table if not exists quorumlog_positions (partition integer primary key, next_offset integer);
+create table if not exists quorumlog_tombstones
+    (key blob primary key, partition integer, append_time_ms integer) without rowid;
 create table if not exists quorumlog_source (topic text);
 """
-# Files of release 35a39b7 lack this column.
-_ADD_APPEND_TIME: Final = "alter table quorumlog_table add column append_time_ms integer default 0"
+# Files of release 35a39b7 lack this column in these tables.
+_ADD_APPEND_TIME: Final = "alter table {} add column append_time_ms integer default 0"
+_TIMED: Final = ("quorumlog_table", "quorumlog_positions")
+_IS_DELETED: Final = (
+    "select 1 from quorumlog_tombstones where key = ? and partition != ? and append_time_ms > ?"
+)
 _PUT: Final = """
 insert into quorumlog_table values (?, ?, ?, ?, ?, ?) on conflict (key) do update
 set (value, partition, offset, timestamp_ms, append_time_ms) =
@@ -49,31 +56,37 @@ class FileStore:
         assert self._opened is not None, "the store is not open"
         return self._opened
 
-    def open(self, source: str) -> dict[int, int]:
+    def open(self, source: str) -> dict[int, Mark]:
         if self._opened is None:
             self._opened = _connect(self._path)
         if self._database.execute("select topic from quorumlog_source").fetchall() != [(source,)]:
             self.clear()
             with self._database:
                 self._database.execute("insert into quorumlog_source values (?)", (source,))
-        return dict(self._database.execute("select partition, next_offset from quorumlog_positions"))
+        return {row[0]: Mark(*row[1:]) for row in self._database.execute("select * from quorumlog_positions")}
 
     def apply(self, records: Sequence[Record]) -> None:
         database = self._database
         with database:
             for _, partition, offset, timestamp_ms, append_time_ms, key, value, _, _ in records:
-                if key is None:
+                version = key, partition, append_time_ms
+                if key is None or database.execute(_IS_DELETED, version).fetchone():
                     continue
                 if value is None:
-                    database.execute(_DELETE, (key, partition, append_time_ms))
+                    database.execute(_DELETE, version)
+                    database.execute("insert or replace into quorumlog_tombstones values (?, ?, ?)", version)
                 else:
                     database.execute(_PUT, (key, value, partition, offset, timestamp_ms, append_time_ms))
-            ends = {record.partition: record.offset + 1 for record in records}
-            database.executemany("insert or replace into quorumlog_positions values (?, ?)", ends.items())
+            ends = [(partition, *mark[:2]) for partition, mark in marks_of(records).items()]
+            database.executemany("insert or replace into quorumlog_positions values (?, ?, ?)", ends)
+
+    def purge(self, until_ms: int) -> None:
+        with self._database:
+            self._database.execute("delete from quorumlog_tombstones where append_time_ms <= ?", (until_ms,))
 
     def clear(self) -> None:
         with self._database:
-            for name in ("table", "positions", "source"):
+            for name in ("table", "tombstones", "positions", "source"):
                 self._database.execute(f"delete from quorumlog_{name}")
 
     def get(self, key: bytes) -> TableEntry[bytes] | None:
@@ -108,8 +121,11 @@ def _connect(path: str) -> sqlite3.Connection:
         database = sqlite3.connect(path, timeout=0, check_same_thread=False)
         try:
             database.executescript(_SCHEMA)
-            if len(database.execute("pragma table_info(quorumlog_table)").fetchall()) == 5:
-                database.execute(_ADD_APPEND_TIME)
+            for table in _TIMED:
+                if "append_time_ms" not in [
+                    row[1] for row in database.execute(f"pragma table_info({table})")
+                ]:
+                    database.execute(_ADD_APPEND_TIME.format(table))
         except BaseException:
             database.close()
             raise

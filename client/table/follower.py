@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorumlog.client.base import errors
 from quorumlog.client.consumer.consumer import AsyncConsumer
+from quorumlog.client.consumer.history import diverged
 from quorumlog.client.table.store import Store
 from quorumlog.proto import service_pb2
 from quorumlog.proto.token import Token
@@ -40,6 +41,8 @@ class TableFollower:
         self.positions: dict[int, int] = {}
         self.has_key_guards = False  # as the topic was when following began
         self._whole_at: dict[int, int] = {}
+        self._read_until_ms: dict[int, int] = {}  # no record of a partition with an earlier time will arrive
+        self._ends: tuple[int, dict[int, int]] = 0, {}  # at the last look: the newest time read, and the ends
         self._client = client
         self._topic = topic
         self._store = store
@@ -117,12 +120,17 @@ class TableFollower:
         starts = {each.partition: each.start_offset for each in topic.partitions}
         source = f"{cluster_id}/{topic.name}/{topic.topic_id}/{topic.created_ms}"
         source += f"/{topic.redacted_at}" if topic.redacted_at else ""
-        known = self._store.open(source)
-        if not known or any(offset < starts.get(partition, 0) for partition, offset in known.items()):
+        marks = self._store.open(source)
+        is_trimmed = any(mark.offset < starts.get(partition, 0) for partition, mark in marks.items())
+        if not marks or is_trimmed or await diverged(self._client._connection, self._topic, marks):
             self._begin_again()
-            known = self._store.open(source)
-        self._client._connection.topics.forget(self._topic)  # the consumer has to know all partitions
-        consumer: AsyncConsumer[bytes, bytes] = self._client.consumer(self._topic, strict=True)
+            marks = self._store.open(source)
+        known = {partition: mark.offset for partition, mark in marks.items()}
+        self._read_until_ms = dict.fromkeys(starts, 0)
+        self._ends = 0, {}
+        consumer: AsyncConsumer[bytes, bytes] = self._client.consumer(
+            self._topic, partitions=list(starts), strict=True
+        )
         async with consumer:
             for partition, offset in known.items():
                 await consumer.seek(self._topic, partition, offset)
@@ -136,6 +144,7 @@ class TableFollower:
                 )
                 records = await consumer.getmany(_WAIT_MS)
                 self._store.apply(records)
+                self._read_until_ms |= {each.partition: each.append_time_ms for each in records}
                 await self._advance(consumer, Counter(each.partition for each in records))
                 self._moved.set()
                 if is_loading and records:
@@ -147,8 +156,19 @@ class TableFollower:
             return False
         self._look_at_s = now_s + _LOOK_S
         topic, _ = await self._described()
+        self._purge(topic)
         is_redacted = topic.redacted_at > known.redacted_at and now_s >= self._reload_at_s
         return is_redacted or len(topic.partitions) > len(known.partitions)
+
+    def _purge(self, topic: service_pb2.TopicDescription) -> None:
+        """Forget the tombstones that all partitions have passed. `topic`: as it is now."""
+        newest_ms, ends = self._ends
+        for partition, end in ends.items():
+            if self.positions.get(partition, 0) >= end:
+                self._read_until_ms[partition] = max(self._read_until_ms.get(partition, 0), newest_ms)
+        ends = {each.partition: each.high_watermark for each in topic.partitions}
+        self._ends = max(self._read_until_ms.values()), ends
+        self._store.purge(min(self._read_until_ms.values()))
 
     async def _described(self) -> tuple[service_pb2.TopicDescription, str]:
         """Return the topic, and the cluster's id: after a restore the same offsets may have other records."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from quorumlog.client.base.records import Record
+from quorumlog.client.consumer.history import Mark, marks_of
 from quorumlog.client.table.entry import TableEntry
 
 
@@ -13,31 +14,39 @@ class MemoryStore:
 
     def __init__(self) -> None:
         self._entries: dict[bytes, tuple[bytes, int, int, int, int]] = {}  # a TableEntry, and the append time
-        self._positions: dict[int, int] = {}
+        self._tombstones: dict[bytes, tuple[int, int]] = {}  # partition and append time
+        self._positions: dict[int, Mark] = {}
         self._source = ""
 
-    def open(self, source: str) -> dict[int, int]:
+    def open(self, source: str) -> dict[int, Mark]:
         if source != self._source:
             self.clear()
             self._source = source
         return dict(self._positions)
 
     def apply(self, records: Sequence[Record]) -> None:
-        entries = self._entries
+        entries, tombstones = self._entries, self._tombstones
         for _, partition, offset, timestamp_ms, append_time_ms, key, value, _, _ in records:
             if key is None:
                 continue
             found = entries.get(key)
             if found and found[1] != partition and found[4] + (value is None) > append_time_ms:
                 continue
+            if (deleted := tombstones.get(key)) and deleted[0] != partition and deleted[1] > append_time_ms:
+                continue
             if value is None:
                 entries.pop(key, None)
+                tombstones[key] = partition, append_time_ms
             else:
                 entries[key] = value, partition, offset, timestamp_ms, append_time_ms
-        self._positions.update((record.partition, record.offset + 1) for record in records)
+        self._positions |= marks_of(records)
+
+    def purge(self, until_ms: int) -> None:
+        self._tombstones = {key: each for key, each in self._tombstones.items() if each[1] > until_ms}
 
     def clear(self) -> None:
         self._entries.clear()
+        self._tombstones.clear()
         self._positions.clear()
         self._source = ""
 

@@ -8,6 +8,7 @@ import shutil
 import sqlite3
 import subprocess
 import sys
+import tempfile
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -39,19 +40,20 @@ def claim(fence: int, source: str = "log/1") -> Claim:
 
 
 @pytest.fixture(scope="module")
-def postgres(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def postgres() -> Iterator[str]:
     """A PostgreSQL server of our own; its address."""
     found = [*Path("/usr/lib/postgresql").glob("*/bin"), Path(shutil.which("postgres") or "/none").parent]
     programs = next((path for path in found if (path / "initdb").exists()), None)
     if programs is None:
         assert not os.environ.get(REQUIRE), "PostgreSQL is not installed here"
         pytest.skip("PostgreSQL is not installed here")
-    directory = tmp_path_factory.mktemp("postgres")
+    # Not under pytest's directory: each start of pytest makes that private again.
+    directory = Path(tempfile.mkdtemp(prefix="quorumlog-postgres-"))
     (port,) = free_ports(1)
     as_user = []
     if os.getuid() == 0:  # it refuses to run as root
         shutil.chown(directory, "postgres")
-        for parent in directory.parents:
+        for parent in directory.parents:  # TMPDIR may be private
             if parent.stat().st_uid == 0 and parent != parent.parent:
                 parent.chmod(parent.stat().st_mode | 0o011)
         as_user = ["runuser", "-u", "postgres", "--"]
@@ -67,6 +69,7 @@ def postgres(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     )
     yield f"postgresql://test@127.0.0.1:{port}/postgres"
     subprocess.run([*control, "stop", "-m", "immediate"], check=True, stdout=subprocess.DEVNULL)
+    shutil.rmtree(directory)
 
 
 @pytest.fixture(params=["sqlite3", pytest.param("psycopg", marks=pytest.mark.integration)])

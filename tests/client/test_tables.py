@@ -69,7 +69,9 @@ def test_a_store_has_the_newest_value_of_each_key(kind: NewStore, batches: list[
     assert dict(store.items()) == expected
     assert len(store) == len(expected)
     assert all(store.get(key) == entry for key, entry in expected.items())
-    assert store.open("users") == ({0: offset} if offset else {})
+    assert {number: mark.offset for number, mark in store.open("users").items()} == (
+        {0: offset} if offset else {}
+    )
     assert store.open("another topic") == {}
     assert len(store) == 0
     store.close()
@@ -292,7 +294,7 @@ def test_a_file_without_append_times_keeps_its_entries(tmp_path):
         database.execute("insert into quorumlog_positions values (0, 6)")
         database.execute("insert into quorumlog_source values ('users')")
     with closing(FileStore(tmp_path / "old.db")) as store:
-        assert store.open("users") == {0: 6}
+        assert store.open("users") == {0: (6, 0, None)}
         assert store.get(b"ada") == TableEntry(b"old", 0, 5, 9)
         store.apply([Record("users", 1, 0, 0, 100, b"ada", b"new", (), b"")])
         assert store.get(b"ada").value == b"new"

@@ -16,6 +16,7 @@ from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.retries import Backoff, Retry
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
+from quorumlog.client.consumer import history
 from quorumlog.client.consumer.group.options import Claim, GroupOptions, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.reading import GroupReading
 from quorumlog.client.consumer.group.stream import MemberStream
@@ -193,12 +194,21 @@ class MemberPartitions:
                 break
             except errors.GroupFenced as error:
                 log.warning("group %s: %s", self.options.group, error)
+                fences = {partition: claim.fence for partition, claim in claims.items()}
+                with suppress(errors.Unavailable, errors.PermissionDenied):
+                    await history.check_refusal(self._connection, self.options.group, fences)
                 self._stream.break_off()  # on the next one the leader says who has them
                 return False
             except Exception as error:  # noqa: BLE001 - whatever the driver raises
                 failures += 1
                 log.warning("group %s: the offsets cannot be read: %r", self.options.group, error)
                 await asyncio.sleep(_CLAIM_AGAIN.pause_s(failures, self._connection.random))
+        marks = getattr(store, "_history_marks", {})
+        while True:
+            with suppress(errors.Unavailable):
+                await history.check_claim(self._connection, self.options.group, marks)
+                break
+            await asyncio.sleep(_LOOK_S)
         for partition, offset in stored.items():
             grants[partition].offset = offset
         return True

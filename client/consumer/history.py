@@ -1,0 +1,117 @@
+"""Checks that stored positions belong to the history of this log.
+
+A data directory that is rolled back, or a backup that is restored twice, keeps the ids of its topics and gets
+other records at the same offsets. So a position is stored with the append time of the record before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from quorumlog.client.base import errors
+from quorumlog.client.base.records import Record
+from quorumlog.client.base.topic_partition import TopicPartition
+from quorumlog.client.connection.connection import Connection
+from quorumlog.proto import service_pb2 as pb
+from quorumlog.proto.batch import decode_batch
+
+
+class Mark(NamedTuple):
+    """A position, and the append time of the record before it; 0: unknown."""
+
+    offset: int
+    append_time_ms: int
+    timestamp_ms: int | None = None  # the producer's: it identifies a record after `cluster rewind-time`
+
+    @classmethod
+    def after(cls, record: Record[Any, Any]) -> Mark:
+        return cls(record.offset + 1, record.append_time_ms, record.timestamp_ms)
+
+
+def marks_of(records: Iterable[Record[Any, Any]]) -> dict[int, Mark]:
+    """Return the mark after the last record of each partition. The records are of one topic, in order."""
+    last = {record.partition: record for record in records}
+    return {partition: Mark.after(each) for partition, each in last.items()}
+
+
+async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPartition, Mark]) -> None:
+    """Raise WrongCluster if an offset store has a mark of another history. Raises QuorumlogError."""
+    for topic in dict.fromkeys(each.topic for each in marks):
+        of_topic = {each.partition: mark for each, mark in marks.items() if each.topic == topic}
+        with suppress(errors.UnknownTopic, errors.PermissionDenied):  # its readers report that
+            if partitions := await diverged(connection, topic, of_topic):
+                raise _other_history(group, f"the stored offset of {topic}/{partitions[0]}")
+
+
+async def check_refusal(connection: Connection, group: str, fences: Mapping[TopicPartition, int]) -> None:
+    """Raise WrongCluster if an offset store has refused fences that are the newest of this log."""
+    topics = {each.topic for each in fences}
+    request = pb.DescribeGroupRequest(group=group, topics=topics, consistency=pb.CONSISTENCY_LINEARIZABLE)
+    newest = {
+        (each.topic, each.partition): each.granted_at for each in (await connection.call(request)).partitions
+    }
+    if all(newest.get(partition) == fence for partition, fence in fences.items()):
+        raise _other_history(group, "a stored fence")
+
+
+def _other_history(group: str, what: str) -> errors.WrongCluster:
+    return errors.WrongCluster(
+        f"group {group}: {what} is of another history: this log was rolled back, or restored again",
+        hint="delete the group's rows in the offset store to resume at the offsets in the cluster",
+    )
+
+
+async def diverged(connection: Connection, topic: str, marks: Mapping[int, Mark]) -> list[int]:
+    """Return the partitions whose marks are of another history. Raises QuorumlogError.
+
+    It cannot tell if retention has deleted everything up to a mark.
+    """
+    known = {partition: mark for partition, mark in marks.items() if mark.append_time_ms}
+    if not known:
+        return []
+    queries = [
+        pb.OffsetQuery(partition=partition, append_time_ms=mark.append_time_ms + later)
+        for partition, mark in known.items()
+        for later in (0, 1)
+    ]
+    try:
+        request = pb.ListOffsetsRequest(topic=topic, queries=queries, after=[connection.session])
+        answers = (await connection.call(request, suggesting=False)).answers
+    except errors.UnknownPartition:
+        return list(known)
+    found = []
+    for (partition, mark), at, after in zip(known.items(), answers[::2], answers[1::2], strict=True):
+        if at.append_time_ms == mark.append_time_ms and at.offset < mark.offset <= after.offset:
+            continue
+        if not await _is_in_log(connection, topic, partition, mark, after):
+            found.append(partition)
+    return found
+
+
+async def _is_in_log(
+    connection: Connection, topic: str, partition: int, mark: Mark, after: pb.OffsetAnswer
+) -> bool:
+    """Look at the record itself. `after`: the first record that was appended later."""
+    last = mark.offset - 1
+    request = pb.FetchRequest(
+        topic=topic, partition=partition, offset=last, max_bytes=1, consistency=pb.CONSISTENCY_LINEARIZABLE
+    )
+    try:
+        response = await connection.call(request, suggesting=False)
+    except errors.OffsetOutOfRange as error:
+        return last < error.earliest
+    if response.batches and response.batches[0].base_offset <= last:
+        return _holds(response.batches[0], mark)
+    is_overtaken = after.append_time_ms and after.offset <= last  # the record itself was compacted
+    return last < response.high_watermark and not is_overtaken
+
+
+def _holds(batch: pb.FetchedBatch, mark: Mark) -> bool:
+    if batch.append_time_ms >= mark.append_time_ms or mark.timestamp_ms is None:
+        return batch.append_time_ms == mark.append_time_ms
+    columns, delta = decode_batch(batch.header, batch.body), mark.offset - 1 - batch.base_offset
+    if delta not in columns.offset_deltas:
+        return True
+    return columns.record(list(columns.offset_deltas).index(delta)).timestamp_ms == mark.timestamp_ms
