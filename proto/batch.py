@@ -86,6 +86,7 @@ class BatchColumns:
     timestamp_deltas: Sequence[int]  # empty: all equal first_timestamp_ms
     offset_deltas: Sequence[int]  # of each record, less the batch's base offset
     headers: dict[int, tuple[Header, ...]] = field(default_factory=dict)  # by position, only if there are any
+    size: int = field(default=0, compare=False)  # of the body without compression, in bytes
 
     def __len__(self) -> int:
         return len(self.values)
@@ -249,7 +250,8 @@ def decode_checked_batch(
 ) -> BatchColumns:
     """Unpack a batch that check_batch has found in order. Raises BadBatch."""
     count = header.count
-    columns = _parse(_unpack(header.codec, bytes(body), max_batch_bytes), count)
+    unpacked = _unpack(header.codec, bytes(body), max_batch_bytes)
+    columns = _parse(unpacked, count)
     values, keys, deltas, headers = columns.values, columns.keys, columns.timestamp_deltas, columns.headers
     return BatchColumns(
         values=_with_nulls(values, columns.null_values, "null_values"),
@@ -258,6 +260,7 @@ def decode_checked_batch(
         timestamp_deltas=deltas,
         offset_deltas=_offset_deltas(columns.offset_deltas, header),
         headers=_headers(headers, count) if headers else {},
+        size=len(unpacked),
     )
 
 

@@ -311,14 +311,16 @@ class OffsetQuery(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., append_time_ms: _Optional[int] = ...) -> None: ...
 
 class ListOffsetsResponse(_message.Message):
-    __slots__ = ("answers", "applied_index", "token")
+    __slots__ = ("answers", "applied_index", "token", "partitions")
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     answers: _containers.RepeatedCompositeFieldContainer[OffsetAnswer]
     applied_index: int
     token: bytes
-    def __init__(self, answers: _Optional[_Iterable[_Union[OffsetAnswer, _Mapping]]] = ..., applied_index: _Optional[int] = ..., token: _Optional[bytes] = ...) -> None: ...
+    partitions: int
+    def __init__(self, answers: _Optional[_Iterable[_Union[OffsetAnswer, _Mapping]]] = ..., applied_index: _Optional[int] = ..., token: _Optional[bytes] = ..., partitions: _Optional[int] = ...) -> None: ...
 
 class OffsetAnswer(_message.Message):
     __slots__ = ("partition", "offset", "append_time_ms")

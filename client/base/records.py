@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime as dt
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import repeat
+from itertools import chain, repeat
 from typing import Generic, NamedTuple
 
 from typing_extensions import TypeVar
@@ -15,6 +15,7 @@ from quorumlog.proto.batch import BatchColumns
 K = TypeVar("K", default=bytes)  # the types of keys and values: bytes, or a deserializer's results
 V = TypeVar("V", default=bytes)
 
+_RECORDS_AT_ONCE = 16_384  # whose columns records() copies: a batch may have millions
 _EPOCH = dt.datetime.fromtimestamp(0, dt.UTC)
 _EARLIEST = dt.datetime.min.replace(tzinfo=dt.UTC)
 _LATEST = dt.datetime.max.replace(tzinfo=dt.UTC)
@@ -93,6 +94,9 @@ class RecordBatch:
 
     def records(self) -> Iterator[Record]:
         """Iterate over the records."""
+        if len(self) > _RECORDS_AT_ONCE:
+            parts = map(self._part, range(self.first, self.last, _RECORDS_AT_ONCE))
+            return chain.from_iterable(map(RecordBatch.records, parts))
         headers = self.columns.headers
         columns = zip(
             repeat(self.topic),
@@ -108,3 +112,8 @@ class RecordBatch:
         )
         # As Record._make, without a Python call for each.
         return map(tuple.__new__, repeat(Record), columns)
+
+    def _part(self, first: int) -> RecordBatch:
+        last = min(first + _RECORDS_AT_ONCE, self.last)
+        place = self.topic, self.partition, self.base_offset
+        return RecordBatch(*place, self.append_time_ms, self.columns, first, last, self.fence)

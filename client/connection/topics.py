@@ -106,6 +106,12 @@ class Topics:
         """Return which topic had this name when it was last described; 0: unknown."""
         return self._ids.get(topic, 0)
 
+    def counted(self, topic: str, count: int, token: Token) -> None:
+        """Take note of how many partitions a response names: if there are new ones, describe it again."""
+        if count > self._partitions.get(topic, count):
+            del self._partitions[topic]
+            self._described_at[topic] = self.described_at(topic).merged(token)
+
     def replaced(self, topic: str, created_at: Token) -> None:
         """Take note that another topic has this name since `created_at`."""
         self._described_at[topic] = self.described_at(topic).merged(created_at)

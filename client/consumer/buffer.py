@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass, field
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
@@ -13,17 +13,26 @@ from quorumlog.proto.invariants import checked
 
 AnyCursor: TypeAlias = "Cursor | ReverseCursor"
 
+# What protobuf holds beside the bodies. It dominates when records are small and sent one by one.
+_RESPONSE_BYTES: Final = 1024
+_BATCH_BYTES: Final = 256
+
+
+def size_of(response: service_pb2.FetchResponse) -> int:
+    """Return the memory that a response takes, in bytes."""
+    return _RESPONSE_BYTES + sum(_BATCH_BYTES + batch.header.body_size for batch in response.batches)
+
 
 @checked
 @dataclass(slots=True)
 class Buffer:
     """Responses in the order in which they arrived.
 
-    Bounded: readers wait while `has_room` is false, so that each of them adds at most one more response.
+    Bounded: readers add a response only while `has_room` is true.
 
     Invariants:
 
-    - `size` is the sum of the bodies' bytes.
+    - `size` is the sum of the responses' sizes.
     """
 
     limit: int
@@ -48,7 +57,7 @@ class Buffer:
 
     def put(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
         """Add a response."""
-        size = sum(len(batch.body) for batch in response.batches)
+        size = size_of(response)
         self._responses.append((cursor, response, size))
         self.size += size
 

@@ -116,7 +116,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         self._closed = False
         self._tracing = connection.tracing
         self._before_end: Callable[[], Awaitable[None]] | None = None  # process() commits finished work
-        self._many_bytes = sys.maxsize  # getmany() unpacks no further response after so many
+        self._many_bytes = sys.maxsize  # getmany() unpacks no further batch after so many
 
     def __repr__(self) -> str:
         core = self._core
@@ -158,9 +158,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
             self._started = True
 
     async def _assign_topics(self) -> None:
-        names = [each for each in self._topics if isinstance(each, str)]
-        await self._reading.assign_topics(names)
-        self._reading.whole = set(names) if self._options.partitions is None else set()
+        await self._reading.assign_topics([each for each in self._topics if isinstance(each, str)])
 
     async def subscribe(self, topics: TopicChoice | Iterable[TopicChoice]) -> None:
         """Read these topics from now on, and no others; partitions that are read already go on.

@@ -35,6 +35,7 @@ from quorumlog.client.consumer.failures import Failures
 from quorumlog.client.consumer.handover import Handover
 from quorumlog.proto import service_pb2
 from quorumlog.proto.invariants import checked
+from quorumlog.proto.protocol import BATCH_BYTES_MAX
 
 
 class StartReader(NamedTuple):
@@ -67,11 +68,13 @@ class OpenBatch(Generic[K, V]):
         self._deserializers = deserializers
         self._records: Iterator[Record[K, V]] | None = None
         self.left = len(batch)
+        self.size = batch.columns.size
 
     @property
     def next_offset(self) -> int:
         """Offset of the first record that is left."""
-        return self._batch.offsets[len(self._batch) - self.left]
+        batch = self._batch
+        return batch.base_offset + batch.columns.offset_deltas[batch.last - self.left]
 
     def take_into(self, taken: list[Record[K, V]], count: int) -> None:
         """Add at most `count` records. Raises DeserializationFailed; the next call goes on behind it."""
@@ -281,19 +284,20 @@ class ConsumerCore(Generic[K, V]):
     def take(self, max_records: int, max_bytes: int = sys.maxsize) -> list[Record[K, V]]:
         """Return the records that are here, from as many batches as it takes.
 
-        Raises UnreadableBatch, DeserializationFailed, once the records before are taken. `max_bytes`: after
-        so many bytes no further response is unpacked.
+        Raises UnreadableBatch, DeserializationFailed, once the records before are taken. `max_bytes`: no
+        further batch is unpacked after so many bytes without compression, nor after 8 MiB.
         """
         self._pass_obstacle()
         if self.handover.batch is not None:
             self._open = OpenBatch(self.handover.batch, self._deserializers)
             self.handover.batch = None
         taken = self.handover.at_most(max_records)
-        enough = self._buffer.size - max_bytes
+        bytes_left = min(max_bytes, BATCH_BYTES_MAX)
         while len(taken) < max_records and self._obstacle is None:
             if self._open is not None and self._open.left:
+                bytes_left -= self._open.size
                 self._take_from(self._open, taken, max_records - len(taken))
-            elif not self._open_next(may_unpack=not taken or self._buffer.size > enough):
+            elif (taken and bytes_left <= 0) or not self._open_next():
                 break
         if not taken:
             self._raise_obstacle()
@@ -388,9 +392,10 @@ class ConsumerCore(Generic[K, V]):
                 self._failures.drop(partition)
         self._effects.append(FindTopic(topic))
 
-    def _open_next(self, *, may_unpack: bool = True) -> bool:
+    def _open_next(self) -> bool:
         """Open the next batch, or meet an obstacle; False: nothing is there."""
-        while self._unpacking is not None or may_unpack:
+        self._open = None  # its columns are freed before the next ones are made
+        while True:
             if self._unpacking is None:
                 found = self._buffer.take()
                 if found is None:
@@ -407,7 +412,6 @@ class ConsumerCore(Generic[K, V]):
                 self._meet(_Obstacle(error, self._unpacking.topic_partition, offset))
                 return True
             self._unpacking = None
-        return False
 
     def _take_from(self, batch: OpenBatch[K, V], taken: list[Record[K, V]], count: int) -> None:
         try:

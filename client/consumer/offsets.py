@@ -32,6 +32,7 @@ async def look_up(
         return [where.resolve([]) for _, where in wanted], NO_TOKEN
     request.MergeFrom(service_pb2.ListOffsetsRequest(**freshness))
     answer = await connection.call(request, node=node, deadline=deadline)
+    connection.topics.counted(topic, answer.partitions, Token(answer.token))
     answers = iter([each.offset for each in answer.answers])
     offsets = [
         where.resolve([next(answers) for _ in asked])
@@ -46,7 +47,9 @@ async def look_up_all(
     """Return the offset of one place in each partition of a topic. Raises UnknownTopic."""
     deadline = connection.deadline()
     topic = topic_name(topic)
-    partitions = range(await connection.topics.partitions(topic, deadline=deadline))
-    wanted = [(partition, where) for partition in partitions]
-    offsets, _ = await look_up(connection, topic, wanted, freshness, deadline=deadline)
-    return dict(zip(partitions, offsets, strict=True))
+    while True:
+        count = await connection.topics.partitions(topic, deadline=deadline)
+        wanted = [(partition, where) for partition in range(count)]
+        offsets, _ = await look_up(connection, topic, wanted, freshness, deadline=deadline)
+        if await connection.topics.partitions(topic, deadline=deadline) <= count:  # else it has grown
+            return dict(enumerate(offsets))

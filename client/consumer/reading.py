@@ -1,12 +1,14 @@
 """Reading: carries out what a consumer's core decides.
 
-It runs a reader per partition, and looks up where to begin in a topic that has taken another one's place.
+It runs a reader per partition, looks for new partitions, and looks up where to begin in a topic that has
+taken another one's place.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from typing import Generic
 
 from quorumlog.client.base.errors import QuorumlogError
@@ -15,6 +17,8 @@ from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.buffer import AnyCursor
 from quorumlog.client.consumer.core import ConsumerCore, Effect, StartReader, StopReader
+from quorumlog.client.consumer.cursor import Cursor
+from quorumlog.client.consumer.fetching.admission import Admission
 from quorumlog.client.consumer.fetching.reader import Fetching
 from quorumlog.client.consumer.fetching.readers import Readers
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
@@ -23,6 +27,9 @@ from quorumlog.client.consumer.options import ConsumerOptions
 from quorumlog.client.metrics import catalogue, gauges
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.token import Token
+
+LOOK_S = 5.0  # between two looks for new partitions
 
 
 class Reading(Generic[K, V]):
@@ -45,9 +52,14 @@ class Reading(Generic[K, V]):
         self._options = options
         self._core = core
         self._has_begun = has_begun
-        self._fetching = Fetching(connection, replicas, self.locator, options.max_fetch_bytes, self._arrived)
+        max_bytes = options.max_fetch_bytes
+        self._admission = Admission(core, options.max_buffered_bytes, max_bytes)
+        self._fetching = Fetching(
+            connection, replicas, self.locator, self._admission, max_bytes, self._arrived
+        )
         self._readers = Readers(self._fetching, self._reader_ended)
         self._replacing: dict[str, asyncio.Task[None]] = {}  # look up where to begin in a new topic
+        self._looking: asyncio.Task[None] | None = None  # for new partitions
         self._is_closed = False
         gauges.watch(self)
 
@@ -66,13 +78,51 @@ class Reading(Generic[K, V]):
         self._core.assign(partitions, await self.locator.cursors(new, deadline))
         self.follow()
 
-    async def assign_topics(self, topics: Iterable[str]) -> None:
+    async def assign_topics(self, topics: Collection[str]) -> None:
         """Read the partitions that the options choose from these topics."""
         deadline = self._connection.deadline()
         partitions: list[TopicPartition] = []
         for topic in topics:
-            partitions += await self.locator.partitions_of(topic, deadline)
+            if self._looking is not None and topic in self.whole:  # new ones do not begin at `start`
+                partitions += [each for each in self._core.cursors if each.topic == topic]
+            else:
+                partitions += await self.locator.partitions_of(topic, deadline)
         await self.assign(partitions, deadline)
+        options = self._options
+        self.whole = set(topics) if options.partitions is None else set()
+        follows = options.partitions is None and options.end is None and not options.reverse
+        if follows and self._looking is None and not self._is_closed:
+            self._looking = asyncio.get_running_loop().create_task(self._look_for_partitions())
+
+    async def _look_for_partitions(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_S)
+            for topic in list(self.whole):
+                with suppress(QuorumlogError):  # the topic's readers report it
+                    await self._add_partitions(topic)
+
+    async def _add_partitions(self, topic: str) -> None:
+        """Read the partitions that a topic has got since it was assigned; none while all of it is paused."""
+        core, first = self._core, TopicPartition(topic, 0)
+        if topic not in self.whole:
+            return
+        topic_id = core.cursors[first].topic_id
+        request = service_pb2.ListOffsetsRequest(topic=topic, topic_id=topic_id)
+        answer = await self._connection.call(request, suggesting=False)
+        if self.assigning.locked() or topic not in self.whole or core.cursors[first].topic_id != topic_id:
+            return  # the assignment has changed meanwhile
+        if (topic, answer.partitions - 1) in core.cursors:
+            return
+        every = [TopicPartition(topic, number) for number in range(answer.partitions)]
+        new = [each for each in every if each not in core.cursors]
+        if core.paused.issuperset(set(every).difference(new)):
+            return
+        for each in new:
+            cursor = Cursor(*each, 0, token=Token(answer.token), topic_id=topic_id, may_begin_later=True)
+            cursor.strict = self._options.strict
+            core.add(cursor)
+            core.start(each)
+        self.follow()
 
     def tolerate(self, tolerates: Callable[[str, Exception], bool]) -> None:
         """Keep the errors of a topic from the user, if this function says so."""
@@ -88,19 +138,17 @@ class Reading(Generic[K, V]):
         self._is_closed = True
         gauges.forget(self)
         self.changed.set()
-        for task in self._replacing.values():
+        tasks = [*self._replacing.values(), *filter(None, [self._looking])]
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(self._readers.close(), *self._replacing.values(), return_exceptions=True)
+        await asyncio.gather(self._readers.close(), *tasks, return_exceptions=True)
 
     def follow(self) -> None:
         """Carry out the core's effects."""
         while effects := self._core.effects():
             for effect in effects:
                 self._perform(effect)
-        if self._core.has_room:
-            self._fetching.room.set()
-        else:
-            self._fetching.room.clear()
+        self._admission.buffer_changed()
 
     def _perform(self, effect: Effect) -> None:
         if isinstance(effect, StopReader):

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
 
 from quorumlog.client.base.records import RecordBatch
 from quorumlog.client.base.topic_partition import TopicPartition
@@ -164,13 +165,30 @@ class ReverseCursor:
         )
 
 
+class _Reversed(Sequence[Any]):
+    """A column from its last item to its first, without a copy: it may have millions."""
+
+    def __init__(self, column: Sequence[Any]) -> None:
+        self._column = column
+        self._positions = range(len(column))[::-1]
+
+    def __len__(self) -> int:
+        return len(self._positions)
+
+    def __getitem__(self, index: Any) -> Any:
+        if not isinstance(index, slice):
+            return self._column[self._positions[index]]
+        at = self._positions[index]
+        return list(self._column[at.start : at.stop if at.stop >= 0 else None : at.step]) if at else []
+
+
 def _turned(columns: BatchColumns) -> BatchColumns:
     last = len(columns) - 1
-    return BatchColumns(
-        values=columns.values[::-1],
-        keys=None if columns.keys is None else columns.keys[::-1],
-        first_timestamp_ms=columns.first_timestamp_ms,
-        timestamp_deltas=columns.timestamp_deltas[::-1],
-        offset_deltas=list(columns.offset_deltas)[::-1],
+    return replace(
+        columns,
+        values=_Reversed(columns.values),
+        keys=None if columns.keys is None else _Reversed(columns.keys),
+        timestamp_deltas=_Reversed(columns.timestamp_deltas),
+        offset_deltas=_Reversed(columns.offset_deltas),
         headers={last - position: headers for position, headers in columns.headers.items()},
     )

@@ -5,10 +5,12 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
-from typing import cast
+from typing import Final, cast
 
 from quorumlog.client.base.arguments import content
 from quorumlog.client.base.errors import RecordTooLarge, WrongType
+
+_VALUES_MAX: Final = 131_072  # in a batch: a consumer takes 40 bytes for each when it decodes the batch
 
 
 def split_values(
@@ -25,6 +27,7 @@ def split_values(
     first, before = 0, 0
     while first < len(values):
         last = max(bisect_right(ends, before + max_batch_size, lo=first), first + 1)
+        last = min(last, first + _VALUES_MAX)
         yield values[first:last], ends[last - 1] - before
         first, before = last, ends[last - 1]
 

@@ -116,7 +116,10 @@ class FetchService:
         answers = [self._locate(place_of[query.partition], query) for query in request.queries]
         applied_index = self._machine.applied_index
         return service_pb2.ListOffsetsResponse(
-            answers=answers, token=token_at(self._machine, applied_index), applied_index=applied_index
+            answers=answers,
+            token=token_at(self._machine, applied_index),
+            applied_index=applied_index,
+            partitions=len(next(iter(place_of.values())).topic.partitions),
         ).SerializeToString()
 
     def _asked(self, request: _Read) -> int:

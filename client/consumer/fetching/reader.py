@@ -18,16 +18,13 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ResponseStream, lost
 from quorumlog.client.consumer.buffer import AnyCursor
 from quorumlog.client.consumer.cursor import Cursor
+from quorumlog.client.consumer.fetching.admission import Admission
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.consumer.locator import Locator
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 
-# Streams and fetches that begin at once. Thousands would all be late, and be asked for again elsewhere.
-_TURNS = 32
-# A stream that is not read holds memory on its node, which drops it after 30 s by default.
-_HOLD_STREAM_S = 10.0
 # A stream that was open for so long had worked, even if no record came: its loss is a new failure.
 _WORKED_S = 1.0
 # Between the attempts at a topic that a group is about to lose. Each denial is a line in the audit log.
@@ -42,6 +39,7 @@ class Fetching:
         connection: Connection,
         replicas: ReplicaChoice,
         locator: Locator,
+        admission: Admission,
         max_bytes: int,
         arrived: Callable[[AnyCursor, service_pb2.FetchResponse], None],
     ) -> None:
@@ -51,9 +49,7 @@ class Fetching:
         self.locator = locator
         self.max_bytes = max_bytes
         self.arrived = arrived
-        self.room = asyncio.Event()  # set while readers may fetch more
-        self.room.set()
-        self.turns = asyncio.Semaphore(_TURNS)
+        self.admission = admission
         # Says of a topic and an error that the user is not to get it: the reader tries until it is stopped.
         self.tolerates: Callable[[str, Exception], bool] = lambda topic, error: False
 
@@ -67,21 +63,22 @@ class Reader:
         self._cursor = cursor
         self._retry = self._new_retry()
         self._opened_s = math.inf  # when its stream was let in
+        self._is_at_tail = False
 
     async def read(self) -> None:
         """Return when everything up to the cursor's end is fetched. Raises QuorumlogError."""
         cursor = self._cursor
         is_renewed = False
         while not cursor.exhausted:
-            await self._fetching.room.wait()  # while the user takes nothing no time counts
             if not is_renewed:
                 self._retry, is_renewed = self._new_retry(), True
             fetched, began_s = cursor.fetched, time.monotonic()
             try:
-                if isinstance(cursor, ReverseCursor):
-                    await self._fetch_back(cursor)
-                else:
+                may_stream = self._is_at_tail or self._fetching.admission.streams_backlog
+                if may_stream and isinstance(cursor, Cursor):
                     await self._follow(cursor)
+                else:
+                    await self._fetch(cursor)
                 is_renewed = False  # it worked: the next failure is a new one
             except QuorumlogError as error:
                 if isinstance(error, errors.OffsetOutOfRange) and cursor.begin_later(error.earliest):
@@ -112,10 +109,10 @@ class Reader:
         await asyncio.sleep(pause_s)
 
     @asynccontextmanager
-    async def _turn(self) -> AsyncIterator[Deadline]:
+    async def _turn(self, *, is_fetch: bool) -> AsyncIterator[Deadline]:
         """Wait for a turn to ask a node. The time of the retries is for nodes: it stands still meanwhile."""
         began_s = time.monotonic()
-        async with self._fetching.turns:
+        async with self._fetching.admission.turn(is_fetch=is_fetch):
             self._retry.deadline_s += time.monotonic() - began_s
             yield Deadline(self._retry.deadline_s)
 
@@ -132,7 +129,7 @@ class Reader:
         )
         streams: list[ResponseStream] = []  # two, if the first node was silent at first
         try:
-            async with self._turn() as deadline:
+            async with self._turn(is_fetch=False) as deadline:
                 opening = partial(self._opened, request, streams)
                 stream, target = await self._fetching.replicas.read(opening, deadline)
             self._opened_s = time.monotonic()
@@ -171,41 +168,36 @@ class Reader:
         return stream, target
 
     async def _take_in(self, stream: ResponseStream, cursor: Cursor, target: Target) -> None:
+        admission = self._fetching.admission
         while not cursor.exhausted:
-            if not await self._room_soon():
-                return  # the node would drop a reader that takes nothing: another stream goes on from here
             response = await stream.read()
             if response is None:
                 raise lost(target.address, "the node ended the stream")
+            self._connection.good(target)
+            if not admission.admits(response) and not await admission.hold_stream():
+                self._is_at_tail = False
+                return  # the response is requested again when there is buffer space
             first_release.add_token(response)
             self._fetching.arrived(cursor, response)
-            self._connection.good(target)
 
-    async def _room_soon(self) -> bool:
-        """Return True when there is room, False when the user takes nothing for a while."""
-        if self._fetching.room.is_set():
-            return True
-        try:
-            async with asyncio.timeout(_HOLD_STREAM_S):
-                await self._fetching.room.wait()
-        except TimeoutError:
-            return False
-        return True
+    # Backwards, and the backlog of many partitions: one request for each response.
 
-    # Backwards: one request for each response.
-
-    async def _fetch_back(self, cursor: ReverseCursor) -> None:
+    async def _fetch(self, cursor: AnyCursor) -> None:
+        is_reverse = isinstance(cursor, ReverseCursor)
         request = service_pb2.FetchRequest(
             topic=cursor.topic,
             partition=cursor.partition,
-            offset=cursor.ask_from(),
+            offset=cursor.ask_from() if isinstance(cursor, ReverseCursor) else cursor.fetched,
             topic_id=cursor.topic_id,
             max_bytes=self._fetching.max_bytes,
             **self._fetching.locator.freshness(cursor.token),
         )
-        async with self._turn() as deadline:
+        async with self._turn(is_fetch=True) as deadline:
             response = await self._fetching.replicas.read(partial(self._fetched, request), deadline)
-        self._fetching.arrived(cursor, response)
+            has_room = self._fetching.admission.admits(response)
+            if has_room and (is_reverse or request.offset < response.high_watermark):
+                self._fetching.arrived(cursor, response)
+        self._is_at_tail = cursor.fetched >= response.high_watermark
 
     async def _fetched(self, request: service_pb2.FetchRequest, target: Target) -> service_pb2.FetchResponse:
         timeout_s = self._connection.attempt_s(self._connection.deadline(), request)

@@ -77,10 +77,13 @@ class LiveTails:
     ) -> AsyncIterator[bytes]:
         self._count += 1
         deadline = asyncio.get_running_loop().time() + LIFE_S
+        partitions = len(places[0].topic.partitions)
         try:
             yield b"retry: 2000\n\n"
             while not self._stopping and asyncio.get_running_loop().time() < deadline:
                 check()
+                if len(places[0].topic.partitions) > partitions:
+                    return  # the browser reconnects, and gets the new ones
                 records, skipped = await self._next(places, positions)
                 if records:
                     yield _event("records", {"records": records, "skipped": skipped}, positions)
