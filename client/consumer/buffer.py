@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
@@ -38,6 +38,7 @@ class Buffer:
     limit: int
     size: int = 0
     _responses: deque[tuple[AnyCursor, service_pb2.FetchResponse, int]] = field(default_factory=deque)
+    _counts: Counter[AnyCursor] = field(default_factory=Counter)  # of responses
 
     def _check(self) -> None:
         assert self.size == sum(size for _, _, size in self._responses)
@@ -59,6 +60,7 @@ class Buffer:
         """Add a response."""
         size = size_of(response)
         self._responses.append((cursor, response, size))
+        self._counts[cursor] += 1
         self.size += size
 
     def take(self) -> tuple[AnyCursor, service_pb2.FetchResponse] | None:
@@ -66,10 +68,13 @@ class Buffer:
         if not self._responses:
             return None
         cursor, response, size = self._responses.popleft()
+        self._counts[cursor] -= 1
         self.size -= size
         return cursor, response
 
-    def drop(self, cursor: AnyCursor) -> None:
-        """Remove the responses of a cursor."""
-        self.size -= sum(size for each, _, size in self._responses if each is cursor)
-        self._responses = deque(item for item in self._responses if item[0] is not cursor)
+    def drop(self, *cursors: AnyCursor) -> None:
+        """Remove the responses of these cursors, in one pass."""
+        dropped = {cursor for cursor in cursors if self._counts.pop(cursor, 0)}
+        if dropped:
+            self._responses = deque(item for item in self._responses if item[0] not in dropped)
+            self.size = sum(size for _, _, size in self._responses)

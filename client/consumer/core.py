@@ -180,9 +180,9 @@ class ConsumerCore(Generic[K, V]):
 
     def revoke(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Give partitions back; return the position of each: the next reader begins there."""
-        positions = {}
-        for partition in partitions:
-            positions[partition] = self.position(partition)
+        positions = {partition: self.position(partition) for partition in partitions}
+        self._buffer.drop(*(self.cursors[partition] for partition in positions))
+        for partition in positions:
             self._clear(partition)
             del self.cursors[partition]
             self.paused.discard(partition)
