@@ -13,6 +13,7 @@ import re
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from subprocess import DEVNULL
 from typing import Final
 
 log = logging.getLogger("quorumlog.client")
@@ -25,7 +26,7 @@ expressions, names = json.load(sys.stdin)
 expressions = [re.compile(*each) for each in expressions]
 print(flush=True)
 for name in names:
-    getattr(signal, "alarm", int)(60)  # the parent may be killed meanwhile
+    getattr(signal, "alarm", int)(10)  # the parent may be killed meanwhile
     print(int(any(each.fullmatch(name) for each in expressions)), flush=True)
 """
 
@@ -53,7 +54,7 @@ class Expressions:
             return False
         try:
             words = sys.executable, "-I", "-S", "-c", _CHILD
-            child = await asyncio.create_subprocess_exec(*words, stdin=pipe, stdout=pipe)
+            child = await asyncio.create_subprocess_exec(*words, stdin=pipe, stdout=pipe, stderr=DEVNULL)
         except (OSError, NotImplementedError):
             return False
         assert child.stdin is not None
