@@ -49,7 +49,7 @@ def test_a_raft_index_names_a_write(log: Client) -> None:
         record = producer.send("orders", b"a", partition=0)
         (batch,) = producer.send_many("orders", [b"b"], partition=0)
     assert 0 < record.raft_index < batch.raft_index == int(log.session_token)
-    assert batch.raft_index == log.status().nodes[0].applied_index
+    assert batch.raft_index <= log.status().nodes[0].applied_index  # a new log also records its members
     for after in (0, batch.raft_index):
         with log.consumer("orders", after=after, end="latest") as consumer:
             assert [each.value for each in consumer] == [b"a", b"b"]
