@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from contextlib import closing
 
 import pytest
 
@@ -72,7 +73,7 @@ def test_status_through_a_removed_node_does_not_say_that_writes_fail(cluster: No
     with Client(cluster.bootstrap_servers) as client:
         client.remove_member(removed)
     eventually(lambda: (own := cluster.status(removed)) and own.not_voting, "the node learns of its removal")
-    with Client(cluster[removed].client_address) as client:
+    with closing(Client(cluster[removed].client_address)) as client:  # connect() would wait for a leader
         eventually(lambda: client.status().leader_id in left, "the status names the leader")
     for name in left:
         cluster[name].kill()
