@@ -9,26 +9,20 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import os
 import re
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from subprocess import DEVNULL
+from subprocess import DEVNULL, PIPE
 from typing import Final
+
+from quorumlog.proto.child import python_child
 
 log = logging.getLogger("quorumlog.client")
 
 MATCH_S = 2.0  # for one name
 _START_S: Final = 10.0
-_CHILD: Final = """
-import json, re, signal, sys
-expressions, names = json.load(sys.stdin)
-expressions = [re.compile(*each) for each in expressions]
-print(flush=True)
-for name in names:
-    getattr(signal, "alarm", int)(10)  # the parent may be killed meanwhile
-    print(int(any(each.fullmatch(name) for each in expressions)), flush=True)
-"""
 
 
 class Expressions:
@@ -49,12 +43,13 @@ class Expressions:
 
     async def _match_in_child(self, names: Sequence[str]) -> bool:
         """Match names up to the first that takes too long. False: this program cannot start Python."""
-        pipe = asyncio.subprocess.PIPE
-        if getattr(sys, "frozen", False) or "python" not in (sys.executable or "").lower():
+        words, environment = python_child(f"{__package__}.match_names")
+        if getattr(sys, "frozen", False) or "python" not in os.path.basename(words[0] or "").lower():
             return False
         try:
-            words = sys.executable, "-I", "-S", "-c", _CHILD
-            child = await asyncio.create_subprocess_exec(*words, stdin=pipe, stdout=pipe, stderr=DEVNULL)
+            child = await asyncio.create_subprocess_exec(
+                *words, env=environment, stdin=PIPE, stdout=PIPE, stderr=DEVNULL
+            )
         except (OSError, NotImplementedError):
             return False
         assert child.stdin is not None
