@@ -127,4 +127,4 @@ async def test_a_member_cannot_add_an_untrusted_topic_by_subscribing_again(orpha
     async with orphaned.queue("pay", group="payer") as queue:
         await queue._membership.subscribe(["pay", "secret"])  # as when a regular expression has a new match
         with pytest.raises(PermissionDenied, match="its creator owner has no grant for secret"):
-            await queue.next_job()
+            await asyncio.wait_for(queue.next_job(), 10)
