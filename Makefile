@@ -25,9 +25,8 @@ BASE ?=
 ROUNDS ?= 9
 # Tests start thousands of processes; without bytecode files each takes twice as long to start.
 unexport PYTHONDONTWRITEBYTECODE
-PACKAGES := proto storage raft machine node client local command embedded backup testing
 
-.PHONY: help setup run test test-python test-pythons test-plain operate chaos simulate bench soak compare check docs format lint types imports generated proto sync monitoring links clean coverage fuzz promises mutants test-hosts test-kubernetes
+.PHONY: help setup run test test-python test-pythons test-plain operate chaos simulate bench soak compare check docs format lint types imports generated proto sync monitoring clean coverage fuzz promises mutants test-hosts test-kubernetes
 .PHONY: test-integration test-all release test-languages workers model
 
 help:
@@ -58,18 +57,18 @@ help:
 	@echo 'make release [BASE=image]        build sdist, wheel, image, SBOM and checksums in dist/; publishes nothing'
 	@echo 'make format | lint | types | imports | generated | proto | sync | monitoring | coverage | clean'
 
-setup: $(STAMP) links
+setup: $(STAMP)
 
 # The environment for running, without the packages for developers. `make setup` includes it.
 $(READY): pyproject.toml
 	@test -n "$(PYTHON)" || { echo 'python 3.11 or newer is needed: install it, or set PYTHON=' >&2; exit 1; }
 	@if [ $(STAMP) -nt pyproject.toml ]; then touch -r $(STAMP) $@; else \
 		echo "making $(VENV) with $$($(PYTHON) --version)" >&2 \
-		&& $(PYTHON) deploy/make_venv.py $(VENV) \
-		&& $(BIN)/python deploy/install.py 'installing quorumlog' --editable '.[server,cli]' && touch $@; fi
+		&& $(PYTHON) tools/make_venv.py $(VENV) \
+		&& $(BIN)/python tools/install.py 'installing quorumlog' --editable '.[server,cli]' && touch $@; fi
 
 $(STAMP): $(READY)
-	@$(BIN)/python deploy/install.py 'installing what developers need' --upgrade pip 'setuptools>=80' wheel --editable '.[dev]'
+	@$(BIN)/python tools/install.py 'installing what developers need' --upgrade pip 'setuptools>=80' wheel --editable '.[dev]'
 	@touch $@
 
 run: $(READY)
@@ -94,11 +93,11 @@ test-integration test-all: setup
 # The unit tests that depend on the version of Python, under another one, in a separate environment.
 test-python:
 	@test -n "$(PYTHON)" || { echo 'set PYTHON, as in: make test-python PYTHON=python3.13' >&2; exit 1; }
-	@PYTHON=$(PYTHON) deploy/test_python.sh
+	@PYTHON=$(PYTHON) tools/test_python.sh
 
 # The same under each other interpreter on this machine.
 test-pythons:
-	@for python in $(PYTHONS); do PYTHON=$$python deploy/test_python.sh --if-there || exit 1; done
+	@for python in $(PYTHONS); do PYTHON=$$python tools/test_python.sh --if-there || exit 1; done
 
 # The portable tests, with the features of Linux turned off: see tests/support/plain_posix.
 test-plain: setup
@@ -182,55 +181,46 @@ format: setup
 lint: setup
 	@$(BIN)/ruff format --check . && $(BIN)/ruff check .
 
-# mypy and import-linter do not support the package-dir map: give them a tree of links.
-links:
-	@mkdir -p .links/quorumlog
-	@for package in $(PACKAGES); do ln -sfn ../../$$package .links/quorumlog/$$package; done
-	@for file in quorumlog/*.py quorumlog/py.typed; do ln -sfn ../../$$file .links/$$file; done
+types: setup
+	@$(BIN)/mypy --strict -p quorumlog -p bench
+	@$(BIN)/mypy --strict examples/*.py
 
-types: setup links
-	@MYPYPATH=.links $(BIN)/mypy --strict -p quorumlog | tee .links/mypy.txt; \
-	expected=$$(find quorumlog $(PACKAGES) -name '*.py' -o -name '*.pyi' | sed 's/\.pyi$$/.py/' | sort -u | wc -l); \
-	grep -q "no issues found in $$expected source files" .links/mypy.txt || { echo "mypy: expected a clean run over $$expected files" >&2; exit 1; }
-	@MYPYPATH=.links:. $(BIN)/mypy --strict -p bench
-	@MYPYPATH=.links $(BIN)/mypy --strict examples/*.py
-
-imports: setup links
-	@cd .links && ../$(BIN)/lint-imports --config ../pyproject.toml --no-cache
+imports: setup
+	@$(BIN)/lint-imports --no-cache
 
 generated: setup
 	@$(BIN)/python proto/generate.py --check
-	@$(BIN)/python deploy/generate_sync.py --check
-	@$(BIN)/python deploy/generate_monitoring.py --check
-	@$(BIN)/python deploy/generate_kubernetes.py --check
+	@$(BIN)/python tools/generate_sync.py --check
+	@$(BIN)/python tools/generate_monitoring.py --check
+	@$(BIN)/python tools/generate_kubernetes.py --check
 
 proto: setup
 	@$(BIN)/python proto/generate.py
 
-# client/sync.py, from the asynchronous client.
+# quorumlog/client/sync.py, from the asynchronous client.
 sync: setup
-	@$(BIN)/python deploy/generate_sync.py
+	@$(BIN)/python tools/generate_sync.py
 
-# deploy/prometheus and deploy/grafana, from command/generate.
+# deploy/prometheus and deploy/grafana, from quorumlog/command/generate.
 monitoring: setup
-	@$(BIN)/python deploy/generate_monitoring.py
+	@$(BIN)/python tools/generate_monitoring.py
 
 # docs/how-to/languages.md as printed. A language whose tools are missing is skipped.
 test-languages: setup
 	@QUORUMLOG_TEST_LANGUAGES=1 $(BIN)/python -m pytest tests/cluster/test_languages.py $(PYTEST_ARGS)
 
-.venv-release/.installed: deploy/release/requirements.txt
-	@$(PYTHON) deploy/make_venv.py $(@D)
-	@$(@D)/bin/python deploy/install.py 'installing the tools for releases' --requirement $<
+.venv-release/.installed: tools/release/requirements.txt
+	@$(PYTHON) tools/make_venv.py $(@D)
+	@$(@D)/bin/python tools/install.py 'installing the tools for releases' --requirement $<
 	@touch $@
 
 # Builds everything twice, and fails unless both builds are equal: docs/releases.md.
 release: .venv-release/.installed
-	@.venv-release/bin/python -m deploy.release $(if $(BASE),--base $(BASE))
+	@.venv-release/bin/python -m tools.release $(if $(BASE),--base $(BASE))
 
 # Branch coverage of the quick tier; child processes are not measured.
 coverage: setup
 	@$(PYTEST) --tier quick $(PARALLEL) --cov --cov-report=term-missing:skip-covered $(PYTEST_ARGS)
 
 clean:
-	rm -rf $(VENV) .venv-* .links var build dist docs/_build *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf $(VENV) .venv-* var build dist docs/_build *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis

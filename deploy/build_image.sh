@@ -18,7 +18,7 @@ trap 'rm -rf "$stage"' EXIT
 
 # Build from a copy: it has no old build directory, and leaves none behind.
 mkdir "$stage/source"
-for name in pyproject.toml README.md LICENSE quorumlog proto storage raft machine node client local command embedded backup testing; do
+for name in pyproject.toml README.md LICENSE quorumlog proto storage raft node; do
     if [ -e "$top/$name" ]; then cp -R "$top/$name" "$stage/source/"; fi
 done
 mkdir "$stage/source/deploy"

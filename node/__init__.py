@@ -23,7 +23,7 @@ How the parts fit:
     observe/      metrics, health checks, call statistics
     tracing/      spans in the traces of clients, if the environment says where to send them
 
-The replicated state is in quorumlog.machine.
+The replicated state is in quorumlog.node.machine.
 
 Words: a *refusal* is a reason with a message, the same on every replica; a *place* is a partition of a
 topic that exists; a *tail* is the end of a partition, where readers wait; to *relay* a stream is to pass its

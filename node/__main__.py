@@ -18,7 +18,6 @@ import signal
 import sys
 from collections.abc import Sequence
 
-from quorumlog.machine.feature_level import UnknownEntry
 from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import DirectoryCopied, DirectoryDamaged, DirectoryRefused
 from quorumlog.node.config.node_config import Config, ConfigError, add_flags, build, effective, gather
@@ -26,6 +25,7 @@ from quorumlog.node.descriptor_limit import fit_descriptor_limit
 from quorumlog.node.logs.audit import write_audit_to
 from quorumlog.node.logs.output import write_log
 from quorumlog.node.logs.request import record_with_ids
+from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.node import stop_requested
 from quorumlog.node.service_manager import ServiceManager
 from quorumlog.node.tracing.exporting import export_spans

@@ -11,10 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING
 
-from quorumlog.machine.machine import LogMachine
 from quorumlog.node.config.data_directory import NodeDirectory, open_directory, why_copies_go_unnoticed
 from quorumlog.node.config.node_config import Config, ConfigError
 from quorumlog.node.config.parse import Address
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.network import Network
 from quorumlog.node.node import Entrance, Node, Parts
 from quorumlog.node.observe.host import Host

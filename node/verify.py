@@ -21,10 +21,10 @@ from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
-from quorumlog.machine.feature_level import UnknownEntry
-from quorumlog.machine.machine import LogMachine
 from quorumlog.node.config.data_directory import ADOPTED, NEW, UNSAID, DirectoryRefused, identity_of
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
+from quorumlog.node.machine.feature_level import UnknownEntry
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.raft.base.errors import DamagedHardState
 from quorumlog.raft.engine.hard_state import load

@@ -9,8 +9,7 @@ used. The layers, from the ground up:
     quorumlog.proto     the vocabulary on wire and disk: protobuf messages, record batches, entry payloads
     quorumlog.storage   one segmented, memory-mapped log on one disk; knows no Raft, gRPC or asyncio
     quorumlog.raft      replicates that log; the only package that imports pysyncobj; knows no gRPC
-    quorumlog.machine   the replicated state: topics, producers, settings; deterministic; beside raft
-    quorumlog.node      one server process: gRPC services, routing, health
+    quorumlog.node      one server process: gRPC services, routing, health; node.machine is its state machine
     quorumlog.client    the client library; imports proto alone
     quorumlog.local     starts node processes on this machine, for the command, fixtures and benchmarks
     quorumlog.command   the `quorumlog` command

@@ -73,8 +73,8 @@ def installed_by(requirements: Iterable[str]) -> set[str]:
 
 @pytest.fixture(scope="module")
 def measuring() -> ModuleType:
-    """deploy/dependencies.py."""
-    spec = importlib.util.spec_from_file_location("dependencies", ROOT / "deploy" / "dependencies.py")
+    """tools/dependencies.py."""
+    spec = importlib.util.spec_from_file_location("dependencies", ROOT / "tools" / "dependencies.py")
     assert spec is not None
     assert spec.loader is not None
     module = importlib.util.module_from_spec(spec)

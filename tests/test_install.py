@@ -1,4 +1,4 @@
-"""deploy/install.py: what it shows of pip, and when it shows all."""
+"""tools/install.py: what it shows of pip, and when it shows all."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from types import ModuleType
 
 import pytest
 
-SCRIPT = Path(__file__).parents[1] / "deploy" / "install.py"
+SCRIPT = Path(__file__).parents[1] / "tools" / "install.py"
 
 
 @pytest.fixture

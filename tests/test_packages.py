@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[1]
 FOLDERS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["package-dir"].values()
 
 
-@pytest.mark.parametrize("file", ["Makefile", ".dockerignore", "deploy/build_image.sh"])
+@pytest.mark.parametrize("file", [".dockerignore", "deploy/build_image.sh"])
 def test_every_package_is_named(file: str) -> None:
     words = set(re.findall(r"[a-z]+", (ROOT / file).read_text()))
     assert words >= set(FOLDERS)
@@ -29,6 +29,11 @@ def test_every_package_is_installed() -> None:
         for file in (ROOT / folder).rglob("__init__.py")
     }
     assert sorted(settings["packages"]) == sorted(there)
+
+
+def test_the_import_root_links_to_the_packages_beside_it() -> None:
+    links = {each.name: each.resolve() for each in (ROOT / "quorumlog").iterdir() if each.is_symlink()}
+    assert links == {folder: (ROOT / folder).resolve() for folder in FOLDERS if folder != "quorumlog"}
 
 
 def test_every_package_is_documented() -> None:

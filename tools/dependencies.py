@@ -1,6 +1,6 @@
 """Measures the figures in docs/dependencies.md: size, import time and licence of each package.
 
-Usage: .venv/bin/python deploy/dependencies.py
+Usage: .venv/bin/python tools/dependencies.py
 
 The size includes byte code. The import time is that of the package itself, without the packages that it
 imports: the fastest time of each module in several processes.

@@ -1,6 +1,6 @@
 """Makes the kustomize bases of deploy/kubernetes from its Helm chart, and the schema of the chart's values.
 
-Usage: .venv/bin/python deploy/generate_kubernetes.py [--check]
+Usage: .venv/bin/python tools/generate_kubernetes.py [--check]
 
     chart/                  the source: edit its templates and values.yaml
     chart/values.schema.json    made from values.yaml: Helm refuses other names
@@ -22,7 +22,7 @@ from typing import Any
 
 import yaml
 
-KUBERNETES = Path(__file__).resolve().parent / "kubernetes"
+KUBERNETES = Path(__file__).resolve().parents[1] / "deploy" / "kubernetes"
 CHART = KUBERNETES / "chart"
 RELEASE = {"Name": "quorumlog", "Namespace": "default"}
 VARIANTS: Mapping[str, Mapping[str, Any]] = {"base": {}, "tls": {"tls": {"enabled": True}}}
@@ -41,7 +41,7 @@ def main(arguments: list[str]) -> int:
     left = [path for path in known if path not in files]
     if arguments == ["--check"]:
         for path in [*stale, *left]:
-            print(f"{path}: not as generated; run deploy/generate_kubernetes.py", file=sys.stderr)
+            print(f"{path}: not as generated; run tools/generate_kubernetes.py", file=sys.stderr)
         return 1 if stale or left else 0
     for path in stale:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -80,7 +80,7 @@ def _base(directory: Path, values: Mapping[str, Any]) -> Iterator[tuple[Path, st
         text = render(template.read_text(), monitored if is_monitoring else values).strip("\n")
         if not text:
             continue
-        head = f"# Made by deploy/generate_kubernetes.py from chart/templates/{template.name}.\n"
+        head = f"# Made by tools/generate_kubernetes.py from chart/templates/{template.name}.\n"
         if is_monitoring:
             yield directory / "monitoring" / template.name, f"{head}{text}\n"
             yield directory / "monitoring" / "kustomization.yaml", _kustomization([template.name])
@@ -91,7 +91,7 @@ def _base(directory: Path, values: Mapping[str, Any]) -> Iterator[tuple[Path, st
 
 
 def _kustomization(names: list[str]) -> str:
-    head = "# Made by deploy/generate_kubernetes.py.\napiVersion: kustomize.config.k8s.io/v1beta1\n"
+    head = "# Made by tools/generate_kubernetes.py.\napiVersion: kustomize.config.k8s.io/v1beta1\n"
     return f"{head}kind: Kustomization\nresources:\n" + "".join(f"  - {name}\n" for name in names)
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from quorumlog.command.generate import rule_file, scraping
 from quorumlog.command.generate.command import dashboard_files
 
-DEPLOY = Path(__file__).resolve().parent
+DEPLOY = Path(__file__).resolve().parents[1] / "deploy"
 COMPOSE = scraping.Scraping(
     cluster="compose",
     nodes={"n1": "localhost:9652", "n2": "localhost:9662", "n3": "localhost:9672"},

@@ -15,22 +15,23 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-TARGET = ROOT / "client" / "sync.py"
-TEMPLATE = ROOT / "deploy" / "sync_template.py"
+CLIENT = ROOT / "quorumlog" / "client"
+TARGET = CLIENT / "sync.py"
+TEMPLATE = CLIENT / "sync.py.in"
 # Class of the template -> its asynchronous twin, and where that is.
 TWINS = {
-    "Producer": ("AsyncProducer", ROOT / "client" / "producer" / "producer.py"),
-    "Consumer": ("AsyncConsumer", ROOT / "client" / "consumer" / "consumer.py"),
-    "Transaction": ("AsyncTransaction", ROOT / "client" / "transaction" / "transaction.py"),
-    "Outbox": ("AsyncOutbox", ROOT / "client" / "transaction" / "outbox.py"),
-    "Processor": ("AsyncProcessor", ROOT / "client" / "transaction" / "processor.py"),
-    "Job": ("AsyncJob", ROOT / "client" / "queue" / "job.py"),
-    "Queue": ("AsyncQueue", ROOT / "client" / "queue" / "queue.py"),
-    "Table": ("AsyncTable", ROOT / "client" / "table" / "table.py"),
-    "GroupAdmin": ("AsyncGroupAdmin", ROOT / "client" / "group_admin.py"),
-    "TopicAdmin": ("AsyncTopicAdmin", ROOT / "client" / "topic_admin.py"),
-    "Admin": ("AsyncAdmin", ROOT / "client" / "admin.py"),
-    "Client": ("AsyncClient", ROOT / "client" / "aio.py"),
+    "Producer": ("AsyncProducer", CLIENT / "producer" / "producer.py"),
+    "Consumer": ("AsyncConsumer", CLIENT / "consumer" / "consumer.py"),
+    "Transaction": ("AsyncTransaction", CLIENT / "transaction" / "transaction.py"),
+    "Outbox": ("AsyncOutbox", CLIENT / "transaction" / "outbox.py"),
+    "Processor": ("AsyncProcessor", CLIENT / "transaction" / "processor.py"),
+    "Job": ("AsyncJob", CLIENT / "queue" / "job.py"),
+    "Queue": ("AsyncQueue", CLIENT / "queue" / "queue.py"),
+    "Table": ("AsyncTable", CLIENT / "table" / "table.py"),
+    "GroupAdmin": ("AsyncGroupAdmin", CLIENT / "group_admin.py"),
+    "TopicAdmin": ("AsyncTopicAdmin", CLIENT / "topic_admin.py"),
+    "Admin": ("AsyncAdmin", CLIENT / "admin.py"),
+    "Client": ("AsyncClient", CLIENT / "aio.py"),
 }
 # The differences in signatures and docstrings.
 CHANGES = {

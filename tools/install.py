@@ -1,6 +1,6 @@
 """Installs packages with pip, and shows its progress on one line instead of its output.
 
-Usage: .venv/bin/python deploy/install.py TITLE PIP-ARGUMENT...
+Usage: .venv/bin/python tools/install.py TITLE PIP-ARGUMENT...
 
 On a terminal the line is updated; elsewhere, there is a line at the start and one at the end. The output of
 pip appears only if it fails.

@@ -36,9 +36,9 @@ fi
 
 venv=.venv-$version
 if [ ! "$venv/.installed" -nt pyproject.toml ]; then
-    "$python" deploy/make_venv.py "$venv"
+    "$python" tools/make_venv.py "$venv"
     # Compiling takes most of the time, and the tests import few of the packages.
-    "$venv/bin/python" deploy/install.py "installing for Python $version" --no-compile --editable '.[dev]'
+    "$venv/bin/python" tools/install.py "installing for Python $version" --no-compile --editable '.[dev]'
     touch "$venv/.installed"
 fi
 tests=(tests/proto tests/machine tests/embedded tests/test_packages.py)

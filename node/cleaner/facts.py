@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from quorumlog.machine.archive.redactions import Hidden
-from quorumlog.machine.topics import UNLIMITED, TopicSettings
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.node.machine.archive.redactions import Hidden
+from quorumlog.node.machine.topics import UNLIMITED, TopicSettings
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 
 

@@ -14,10 +14,10 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Final
 
-from quorumlog.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.storage.archive.archive import archive_file
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED

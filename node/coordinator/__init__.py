@@ -6,6 +6,6 @@
     lease_clock.py  LeaseClock: time that does not run while this process sleeps
 
 No I/O: the clock is an argument. node/service/group proposes what the coordinator says; the state machine
-checks it (machine/group). What is kept here is lost with the leadership, and the next leader begins with full
-leases: that can only prolong a membership.
+checks it (node/machine/group). What is kept here is lost with the leadership, and the next leader begins
+with full leases: that can only prolong a membership.
 """

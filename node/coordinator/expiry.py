@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.producer.producer import Producer
-from quorumlog.machine.topics import Topics
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.producer.producer import Producer
+from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import topic_of
 

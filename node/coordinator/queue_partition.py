@@ -8,8 +8,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from quorumlog.machine.group.ownership import Ownership
-from quorumlog.machine.group.settled import Run, Settled, runs_of
+from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.group.settled import Run, Settled, runs_of
 from quorumlog.proto import entry_pb2
 
 MAX_SETTLED: Final = 4_096  # runs and failed records: half of what the state takes

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.topics import Topic, Topics
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.proto.delays import PREFIX, topic_of
 
 

@@ -6,7 +6,7 @@ from typing import Final, TypeAlias
 
 import grpc
 
-from quorumlog.machine.result import Refused
+from quorumlog.node.machine.result import Refused
 from quorumlog.node.service.refusal_table import MESSAGE_LENGTH_MAX
 from quorumlog.proto import error_details
 

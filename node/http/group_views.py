@@ -12,7 +12,6 @@ from typing import Any, Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from quorumlog.machine.group.group import Group
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.call import HttpCall
@@ -20,6 +19,7 @@ from quorumlog.node.http.history.history import History
 from quorumlog.node.http.history.lags import lags_of
 from quorumlog.node.http.pace import paced
 from quorumlog.node.http.viewers import UNKNOWN
+from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Caller

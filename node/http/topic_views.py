@@ -8,7 +8,6 @@ from typing import Any
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from quorumlog.machine.topics import Topic
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.call import HttpCall
@@ -16,6 +15,7 @@ from quorumlog.node.http.history.history import History
 from quorumlog.node.http.pace import paced
 from quorumlog.node.http.topic_sizes import TopicSizes
 from quorumlog.node.http.viewers import UNKNOWN
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.service.call import ANYONE, Caller

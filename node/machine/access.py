@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.part import Handler, Part, Parts, Saved
-from quorumlog.machine.result import AccessChanged, Refused
-from quorumlog.machine.topics import has_controls
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.result import AccessChanged, Refused
+from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.identity import ROLES, is_name
 from quorumlog.proto.login.scram import why_invalid

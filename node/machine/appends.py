@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 
-from quorumlog.machine.archive.current_key import CurrentKey
-from quorumlog.machine.context import Context
-from quorumlog.machine.guard.recent_keys import RecentKeys
-from quorumlog.machine.part import Handler, Part, Parts, Place
-from quorumlog.machine.producer.producers import Producers, Sequenced
-from quorumlog.machine.result import Appended, Refused
-from quorumlog.machine.topics import Topic, Topics, unknown_id, unknown_partition
+from quorumlog.node.machine.archive.current_key import CurrentKey
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.guard.recent_keys import RecentKeys
+from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.producer.producers import Producers, Sequenced
+from quorumlog.node.machine.result import Appended, Refused
+from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.format import ROW_ENCRYPTED

@@ -15,10 +15,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.feature_level import FeatureLevel, UnknownEntry
-from quorumlog.machine.part import Handler, Part, Parts, Place
-from quorumlog.machine.result import NO_OFFSET, Appended, CommandResult, OperationResult, Refused
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.feature_level import FeatureLevel, UnknownEntry
+from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.result import NO_OFFSET, Appended, CommandResult, OperationResult, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 

@@ -12,32 +12,32 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from quorumlog.machine.access import Access
-from quorumlog.machine.appends import Appends
-from quorumlog.machine.archive.archives import Archives
-from quorumlog.machine.archive.current_key import CurrentKey
-from quorumlog.machine.archive.redactions import Redactions
-from quorumlog.machine.clock_changes import ClockChanges
-from quorumlog.machine.commands import Commands
-from quorumlog.machine.context import Context
-from quorumlog.machine.feature_level import FeatureLevel, UnknownEntry
-from quorumlog.machine.group.assignments import Assignments
-from quorumlog.machine.group.groups import Groups
-from quorumlog.machine.group.memberships import Memberships
-from quorumlog.machine.group.offsets import GroupOffsets
-from quorumlog.machine.group.settles import Settles
-from quorumlog.machine.growth import Growth
-from quorumlog.machine.guard.guards import Guards
-from quorumlog.machine.guard.recent_keys import RecentKeys
-from quorumlog.machine.part import Part, Parts
-from quorumlog.machine.producer.producers import Producers
-from quorumlog.machine.producer.transactions import Transactions
-from quorumlog.machine.result import CommandResult, Refused
-from quorumlog.machine.retention import Retention
-from quorumlog.machine.settings import Quota, Settings
-from quorumlog.machine.state_cut import StateCut
-from quorumlog.machine.state_interval import StateInterval
-from quorumlog.machine.topics import Topics
+from quorumlog.node.machine.access import Access
+from quorumlog.node.machine.appends import Appends
+from quorumlog.node.machine.archive.archives import Archives
+from quorumlog.node.machine.archive.current_key import CurrentKey
+from quorumlog.node.machine.archive.redactions import Redactions
+from quorumlog.node.machine.clock_changes import ClockChanges
+from quorumlog.node.machine.commands import Commands
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.feature_level import FeatureLevel, UnknownEntry
+from quorumlog.node.machine.group.assignments import Assignments
+from quorumlog.node.machine.group.groups import Groups
+from quorumlog.node.machine.group.memberships import Memberships
+from quorumlog.node.machine.group.offsets import GroupOffsets
+from quorumlog.node.machine.group.settles import Settles
+from quorumlog.node.machine.growth import Growth
+from quorumlog.node.machine.guard.guards import Guards
+from quorumlog.node.machine.guard.recent_keys import RecentKeys
+from quorumlog.node.machine.part import Part, Parts
+from quorumlog.node.machine.producer.producers import Producers
+from quorumlog.node.machine.producer.transactions import Transactions
+from quorumlog.node.machine.result import CommandResult, Refused
+from quorumlog.node.machine.retention import Retention
+from quorumlog.node.machine.settings import Quota, Settings
+from quorumlog.node.machine.state_cut import StateCut
+from quorumlog.node.machine.state_interval import StateInterval
+from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import birth_id_of
 from quorumlog.proto.entry import parse_entry

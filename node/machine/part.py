@@ -9,8 +9,8 @@ from typing import Any, Generic, TypeAlias, TypeVar, cast
 
 from google.protobuf.message import Message
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.result import OperationResult, Refused
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.result import OperationResult, Refused
 from quorumlog.proto import entry_pb2
 
 Operation = TypeVar("Operation")  # a message of Operation.operation in entry.proto

@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from quorumlog.machine.archive.archives import Archives
-from quorumlog.machine.archive.redactions import Redactions
-from quorumlog.machine.context import Context
-from quorumlog.machine.part import Handler, Part, Parts, Saved
-from quorumlog.machine.result import LogStartMoved, Refused, StartsMoved
-from quorumlog.machine.topics import Topics, unknown_id, unknown_partition
+from quorumlog.node.machine.archive.archives import Archives
+from quorumlog.node.machine.archive.redactions import Redactions
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.result import LogStartMoved, Refused, StartsMoved
+from quorumlog.node.machine.topics import Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 

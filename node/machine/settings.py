@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.part import Handler, Part, Parts, Saved
-from quorumlog.machine.result import LogLimitSet, PolicySet, QuotaSet, Refused
-from quorumlog.machine.topics import has_controls
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.result import LogLimitSet, PolicySet, QuotaSet, Refused
+from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 

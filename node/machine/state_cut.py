@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from quorumlog.machine.part import Saved
+from quorumlog.node.machine.part import Saved
 from quorumlog.proto import entry_pb2
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorumlog.machine.state_cut import StateCut
+from quorumlog.node.machine.state_cut import StateCut
 
 LOG_PER_STATE: Final = 4  # bytes of entries for each byte of state
 SEGMENTS_MAX: Final = 16  # without a state: retention drops them together

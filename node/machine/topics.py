@@ -16,9 +16,9 @@ from functools import partial
 from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.part import Handler, Part, Parts, Saved
-from quorumlog.machine.result import Refused, TopicConfigured, TopicCreated, TopicDeleted
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.result import Refused, TopicConfigured, TopicCreated, TopicDeleted
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.reason import Reason

@@ -21,7 +21,7 @@ from prometheus_client import ProcessCollector, generate_latest
 from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
-from quorumlog.machine.topics import Topic
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.observe.call_stats import Calls
 from quorumlog.node.observe.families import Labels, counter, gauge, histogram
 from quorumlog.node.observe.work_metrics import WorkMetrics

@@ -13,8 +13,8 @@ from typing import Final
 
 from prometheus_client.core import Metric
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.machine import LogMachine
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.observe.families import Labels, counter, gauge
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.rights import sees_all_topics

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from quorumlog.machine.guard.recent_keys import key_hash
-from quorumlog.machine.machine import LogMachine
+from quorumlog.node.machine.guard.recent_keys import key_hash
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c

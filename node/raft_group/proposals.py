@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from quorumlog.machine.result import OperationResult, Refused
+from quorumlog.node.machine.result import OperationResult, Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Executor
 from typing import TYPE_CHECKING
 
-from quorumlog.machine.machine import LogMachine
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.raft_group.backup_leases import BackupLeases
 from quorumlog.node.raft_group.encryption import Encryption
 from quorumlog.node.raft_group.freshness import Freshness

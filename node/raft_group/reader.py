@@ -16,8 +16,8 @@ from concurrent.futures import Executor
 from contextlib import suppress
 from dataclasses import dataclass
 
-from quorumlog.machine.machine import LogMachine
-from quorumlog.machine.topics import Partition, Topic, check_name, unknown_partition
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.topics import Partition, Topic, check_name, unknown_partition
 from quorumlog.node.raft_group.encryption import Encryption
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at

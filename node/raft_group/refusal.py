@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorumlog.machine.result import Refused
+from quorumlog.node.machine.result import Refused
 from quorumlog.proto.reason import Reason
 
 

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from functools import lru_cache
 from typing import Final
 
-from quorumlog.machine.machine import LogMachine
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.token import BadToken, Token

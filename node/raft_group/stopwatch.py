@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from quorumlog.machine.machine import LogMachine
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.raft_group.apply_times import ApplyTimes
 from quorumlog.raft.consensus import Consensus
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from quorumlog.machine.topics import Topics
+from quorumlog.node.machine.topics import Topics
 from quorumlog.storage.view import PartitionKey
 
 

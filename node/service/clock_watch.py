@@ -11,7 +11,7 @@ import asyncio
 import logging
 from typing import Final
 
-from quorumlog.machine.clock_changes import CLOCK_LEVEL
+from quorumlog.node.machine.clock_changes import CLOCK_LEVEL
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.stopwatch import monotonic_ms

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
-from quorumlog.machine.topics import Topic
+from quorumlog.node.machine.topics import Topic
 from quorumlog.storage.log import Log
 from quorumlog.storage.view import ActiveView, SealedView
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from quorumlog.machine.result import Refused
+from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import batch, service_pb2
 from quorumlog.proto.reason import Reason

@@ -8,11 +8,11 @@ from itertools import filterfalse
 
 from google.protobuf.message import Message
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.machine import LogMachine
-from quorumlog.machine.result import Refused
-from quorumlog.machine.topics import Topic
 from quorumlog.node.logs.audit import audit
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.result import Refused
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.service.batch_contents import BatchContents

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 from typing import Final
 
-from quorumlog.machine.machine import LogMachine
-from quorumlog.machine.settings import Quota
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.settings import Quota
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, UnaryMethod
 from quorumlog.proto.identity import AUDITOR

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from quorumlog.machine.result import TopicCreated, TopicDeleted
-from quorumlog.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check_name, unknown_partition
 from quorumlog.node.logs.audit import audit
+from quorumlog.node.machine.result import TopicCreated, TopicDeleted
+from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check_name, unknown_partition
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup

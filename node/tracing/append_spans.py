@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Iterator, Mapping
 from opentelemetry.context import Context
 from opentelemetry.trace import SpanKind, Status, StatusCode, Tracer, set_span_in_context
 
-from quorumlog.machine.result import Refused
+from quorumlog.node.machine.result import Refused
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.base.stages import EntryTimes
 

@@ -30,8 +30,8 @@ from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.tls import Tls
-from quorumlog.machine.feature_level import UnknownEntry
 from quorumlog.node.config.data_directory import DirectoryRefused, identity_of
+from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.storage.errors import KeyMissing, StorageError
 from quorumlog.storage.keyring import BadKeys, Keyring
 

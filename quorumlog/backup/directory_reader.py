@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Final
 
 from quorumlog.backup.index import BackupError
-from quorumlog.machine.machine import LogMachine
 from quorumlog.node.config.data_directory import ADOPTED, Identity, identity_of
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.raft_group.encryption import Encryption
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Reader
 from quorumlog.node.raft_group.refusal import Refusal

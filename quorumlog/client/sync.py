@@ -3,7 +3,7 @@
 They run the asynchronous ones on an event loop thread of their own, so that sending and fetching go on while
 the program does something else. All methods may be called from any thread.
 
-Generated from the asynchronous classes and deploy/sync_template.py by `make sync`.
+Generated from the asynchronous classes and sync.py.in by `make sync`.
 """
 
 from __future__ import annotations

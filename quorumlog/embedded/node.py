@@ -22,13 +22,13 @@ from typing import Final
 
 from quorumlog.client.base import errors
 from quorumlog.embedded.front import LocalFront
-from quorumlog.machine.feature_level import UnknownEntry
-from quorumlog.machine.machine import LogMachine
 from quorumlog.node.assembly import assemble, make_consensus
 from quorumlog.node.config import node_config
 from quorumlog.node.config.data_directory import DirectoryRefused, NodeDirectory, identity_of
 from quorumlog.node.config.node_config import Config, ConfigError
 from quorumlog.node.config.parse import Address
+from quorumlog.node.machine.feature_level import UnknownEntry
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.node import Node
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_TOO_OLD, DamagedHardState
 from quorumlog.raft.consensus import Consensus

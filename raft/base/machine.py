@@ -1,4 +1,4 @@
-"""Machine: the interface of the state machine that a replica feeds. The package machine/ implements it."""
+"""Machine: the interface of the state machine that a replica feeds. node/machine implements it."""
 
 from __future__ import annotations
 

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from quorumlog.client.connection.tls import Tls
-from quorumlog.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.peer_pb2 import AppendEntries, Hello, HelloRefused, Listener, PeerMessage, RequestVote
 from quorumlog.raft.network.transport import PROTOCOL

@@ -11,7 +11,7 @@ import pytest
 
 import quorumlog
 from quorumlog.client import AsyncClient, GuardFailed, InvalidRequest, UnknownOption, WrongType
-from quorumlog.machine.guard.guards import Guards
+from quorumlog.node.machine.guard.guards import Guards
 from quorumlog.node.service.appending import append_request
 
 

@@ -27,7 +27,7 @@ from quorumlog.client import (
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt
 from quorumlog.embedded.log import AsyncEmbeddedLog
-from quorumlog.machine.producer import producers
+from quorumlog.node.machine.producer import producers
 from quorumlog.proto import service_pb2
 
 QUICK_MS = 400

@@ -14,7 +14,7 @@ from tests.docs.pages import TOP
 SECTIONS = sorted({key.partition(".")[0] for key in SETTINGS if "." in key})
 KEY = re.compile(rf"(?<![\w./-])(?:{'|'.join(SECTIONS)})\.[a-z_]+\b(?![.(/:])")
 REPLICATED = {"log.sync"}
-FILES = sorted([*(TOP / "command").rglob("*.py"), *(TOP / "client").glob("*.py")])
+FILES = sorted([*(TOP / "quorumlog/command").rglob("*.py"), *(TOP / "quorumlog/client").glob("*.py")])
 
 
 def named_in(path: Path) -> set[str]:
@@ -35,5 +35,5 @@ def test_settings_in_messages_exist(path: Path) -> None:
 
 
 def test_settings_in_messages_are_found() -> None:
-    found = named_in(TOP / "command/doctor/checkup.py")
+    found = named_in(TOP / "quorumlog/command/doctor/checkup.py")
     assert {"client.advertised", "http.advertised", "log.retention_bytes"} <= found

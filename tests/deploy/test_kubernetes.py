@@ -145,5 +145,5 @@ def test_the_chart_has_the_project_s_version() -> None:
 
 def test_a_base_that_was_edited_by_hand_is_noticed() -> None:
     """`make check` runs this."""
-    script = TOP / "deploy" / "generate_kubernetes.py"
+    script = TOP / "tools" / "generate_kubernetes.py"
     assert subprocess.run([sys.executable, str(script), "--check"], check=False).returncode == 0

@@ -9,9 +9,9 @@ import pytest
 import quorumlog
 from quorumlog.client import InvalidRequest, ProducerRecord
 from quorumlog.client.table import follower
-from quorumlog.machine import feature_level
-from quorumlog.machine.archive import redactions
 from quorumlog.node.cleaner import cleaner, planner
+from quorumlog.node.machine import feature_level
+from quorumlog.node.machine.archive import redactions
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import Record, encode_batch

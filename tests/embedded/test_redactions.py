@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 import quorumlog
-from quorumlog.machine import feature_level
 from quorumlog.node.cleaner import cleaner
+from quorumlog.node.machine import feature_level
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.proto import entry_pb2
 from tests.node.test_compaction import until

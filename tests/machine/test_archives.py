@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from quorumlog.machine.archive.archives import MAX_FILES
-from quorumlog.machine.feature_level import FeatureLevel
-from quorumlog.machine.machine import LogMachine
-from quorumlog.machine.result import Refused, TopicArchived
+from quorumlog.node.machine.archive.archives import MAX_FILES
+from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.result import Refused, TopicArchived
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from tests.support.commands import MachineOnLog, Operations, delete

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.machine.feature_level import NEWEST_LEVEL, FeatureLevel, UnknownEntry
-from quorumlog.machine.result import LevelSet, Refused
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL, FeatureLevel, UnknownEntry
+from quorumlog.node.machine.result import LevelSet, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.support.commands import (

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from quorumlog.machine.group import groups as groups_module
-from quorumlog.machine.group import memberships
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.group.ownership import NO_ONE
-from quorumlog.machine.result import OffsetsCommitted, Refused
+from quorumlog.node.machine.group import groups as groups_module
+from quorumlog.node.machine.group import memberships
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.ownership import NO_ONE
+from quorumlog.node.machine.result import OffsetsCommitted, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.support.commands import MachineOnLog, Operations, append, create, delete, machine_on_log

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.machine.part import Parts
-from quorumlog.machine.producer.producer import Stream
-from quorumlog.machine.producer.producers import Producers
-from quorumlog.machine.topics import Topics
+from quorumlog.node.machine.part import Parts
+from quorumlog.node.machine.producer.producer import Stream
+from quorumlog.node.machine.producer.producers import Producers
+from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.machine.guard import recent_keys
-from quorumlog.machine.result import CommandResult, Refused
+from quorumlog.node.machine.guard import recent_keys
+from quorumlog.node.machine.result import CommandResult, Refused
 from quorumlog.proto import entry_pb2
 from tests.support.commands import Operations, append, create, machine_on_log, open_producer, together
 

@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorumlog.machine import settings as settings_module
-from quorumlog.machine import topics as topics_module
-from quorumlog.machine.feature_level import UnknownEntry
-from quorumlog.machine.result import (
+from quorumlog.node.machine import settings as settings_module
+from quorumlog.node.machine import topics as topics_module
+from quorumlog.node.machine.feature_level import UnknownEntry
+from quorumlog.node.machine.result import (
     Appended,
     CommandResult,
     LogLimitSet,
@@ -24,8 +24,8 @@ from quorumlog.machine.result import (
     TopicCreated,
     TopicDeleted,
 )
-from quorumlog.machine.settings import Quota
-from quorumlog.machine.state_cut import StateCut
+from quorumlog.node.machine.settings import Quota
+from quorumlog.node.machine.state_cut import StateCut
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import encode_values
 from quorumlog.proto.reason import Reason

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from quorumlog.machine import machine as machine_module
-from quorumlog.machine.context import Context
-from quorumlog.machine.feature_level import UnknownEntry
-from quorumlog.machine.machine import PARTS
-from quorumlog.machine.part import Handler, Part, Parts, Place, Saved
-from quorumlog.machine.result import Refused, TopicDeleted
-from quorumlog.machine.topics import Topics, unknown_id
+from quorumlog.node.machine import machine as machine_module
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.feature_level import UnknownEntry
+from quorumlog.node.machine.machine import PARTS
+from quorumlog.node.machine.part import Handler, Part, Parts, Place, Saved
+from quorumlog.node.machine.result import Refused, TopicDeleted
+from quorumlog.node.machine.topics import Topics, unknown_id
 from quorumlog.proto import batch_pb2, entry_pb2
 from tests.support.commands import MachineOnLog, Operations, append, create, delete, machine_on_log, together
 

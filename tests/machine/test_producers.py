@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.machine.part import Parts
-from quorumlog.machine.producer import producers as producers_module
-from quorumlog.machine.producer.producer import Producer, Stream
-from quorumlog.machine.producer.producers import MAX_EPOCH, MAX_SEQUENCE, Producers, Sequenced
-from quorumlog.machine.result import Appended, Refused
+from quorumlog.node.machine.part import Parts
+from quorumlog.node.machine.producer import producers as producers_module
+from quorumlog.node.machine.producer.producer import Producer, Stream
+from quorumlog.node.machine.producer.producers import MAX_EPOCH, MAX_SEQUENCE, Producers, Sequenced
+from quorumlog.node.machine.result import Appended, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 

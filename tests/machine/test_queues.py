@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumlog.machine.group import settles
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.group.ownership import Ownership
-from quorumlog.machine.group.settled import Settled, lengths_of, runs_of
-from quorumlog.machine.result import RecordsSettled, Refused
+from quorumlog.node.machine.group import settles
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.group.settled import Settled, lengths_of, runs_of
+from quorumlog.node.machine.result import RecordsSettled, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.machine.test_groups import move_start, one, reason

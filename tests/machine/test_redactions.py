@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.machine.archive import redactions
-from quorumlog.machine.feature_level import FeatureLevel
-from quorumlog.machine.machine import LogMachine
-from quorumlog.machine.result import RecordsRedacted, Refused
+from quorumlog.node.machine.archive import redactions
+from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.result import RecordsRedacted, Refused
 from quorumlog.proto import entry_pb2
 from tests.support.commands import MachineOnLog, Operations, create, delete
 

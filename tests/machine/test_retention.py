@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.machine.result import LogStartMoved, Refused
+from quorumlog.node.machine.result import LogStartMoved, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.support.commands import (

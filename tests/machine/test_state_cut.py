@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorumlog.machine.state_cut import StateCut
+from quorumlog.node.machine.state_cut import StateCut
 from tests.support.commands import (
     MachineOnLog,
     append,

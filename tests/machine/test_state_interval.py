@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.machine.state_cut import StateCut
-from quorumlog.machine.state_interval import LOG_PER_STATE, SEGMENTS_MAX, StateInterval
+from quorumlog.node.machine.state_cut import StateCut
+from quorumlog.node.machine.state_interval import LOG_PER_STATE, SEGMENTS_MAX, StateInterval
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.errors import StateLost
 from quorumlog.storage.log import Log

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from quorumlog.machine.group import groups as groups_module
-from quorumlog.machine.result import PartitionsAdded, Refused, StartsMoved, TopicConfigured
-from quorumlog.machine.topics import UNLIMITED, Topic, TopicSettings
+from quorumlog.node.machine.group import groups as groups_module
+from quorumlog.node.machine.result import PartitionsAdded, Refused, StartsMoved, TopicConfigured
+from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.machine.test_groups import Side, one

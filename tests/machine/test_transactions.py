@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.machine.result import (
+from quorumlog.node.machine.result import (
     NO_OFFSET,
     Appended,
     CommandResult,

@@ -462,7 +462,7 @@ OURS: Final[Sequence[Mutant]] = (
     # The machine.
     Mutant(
         name="a-repeat-of-the-oldest-batch-is-new",
-        path="machine/producer/producer.py",
+        path="node/machine/producer/producer.py",
         function="Stream.after",
         before="self.recent[1 - RECENT_BATCHES :]",
         after="self.recent[2 - RECENT_BATCHES :]",
@@ -471,7 +471,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="an-older-epoch-appends",
-        path="machine/producer/producers.py",
+        path="node/machine/producer/producers.py",
         function="Producers.find",
         before="if epoch == producer.epoch",
         after="if epoch <= producer.epoch",
@@ -481,7 +481,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-retry-is-refused-by-its-own-success",
-        path="machine/commands.py",
+        path="node/machine/commands.py",
         function="Commands.perform",
         before="if first is not None:",
         after="if isinstance(first, Refused):",
@@ -490,7 +490,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="another-transaction-gets-a-used-result",
-        path="machine/producer/transactions.py",
+        path="node/machine/producer/transactions.py",
         function="Transactions._first_result",
         before="if transaction.digest == last.digest:",
         after="if True:",
@@ -499,7 +499,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-mark-that-falls",
-        path="machine/producer/transactions.py",
+        path="node/machine/producer/transactions.py",
         function="Transactions._check",
         before="if transaction.mark > producer.mark:",
         after="if True:",
@@ -508,7 +508,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-guard-that-always-holds",
-        path="machine/guard/guards.py",
+        path="node/machine/guard/guards.py",
         function="_check_end",
         before="if end == guard.next_offset:",
         after="if True:",
@@ -517,7 +517,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-refused-command-counts-for-the-next",
-        path="machine/commands.py",
+        path="node/machine/commands.py",
         function="_check",
         before="context.staged = {}",
         after="pass",
@@ -526,7 +526,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-time-that-falls",
-        path="machine/machine.py",
+        path="node/machine/machine.py",
         function="LogMachine._follow_time",
         before="context.time_ms = max(self.time_ms, context.time_ms)",
         after="pass",
@@ -535,7 +535,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-reader-sees-what-a-topic-lost",
-        path="machine/topics.py",
+        path="node/machine/topics.py",
         function="Topics.move_starts",
         before="partition.start_offset = max(partition.start_offset, start)",
         after="pass",

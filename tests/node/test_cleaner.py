@@ -8,9 +8,9 @@ from collections.abc import Sequence
 import pytest
 
 from quorumlog.client import AsyncClient, InvalidRequest, Topic, UnknownOption, UnknownPartition
-from quorumlog.machine.topics import TopicSettings
 from quorumlog.node.cleaner import cleaner, planner, survey
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.node.machine.topics import TopicSettings
 from tests.node.conftest import StartNode
 from tests.node.test_compaction import until
 from tests.support.local_node import LocalNode, batch_of

@@ -11,10 +11,10 @@ import pytest
 
 import quorumlog
 from quorumlog.client import AsyncClient, DeletesMissed, InvalidRequest, ProducerRecord
-from quorumlog.machine.machine import LogMachine
 from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner, condensing, planner
 from quorumlog.node.cleaner.condensing import condense
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.storage.archive.order import CondenseOrder, CondensingFailed
 from quorumlog.storage.errors import Damaged
 from tests.node.conftest import StartNode

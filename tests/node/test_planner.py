@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from quorumlog.machine.archive.redactions import Hidden
-from quorumlog.machine.topics import TopicSettings
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
 from quorumlog.node.cleaner.plan import Piece
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.node.machine.archive.redactions import Hidden
+from quorumlog.node.machine.topics import TopicSettings
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorumlog.machine.settings import Quota
+from quorumlog.node.machine.settings import Quota
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.throttle import ASKING, READING, WRITING, Throttle
 from quorumlog.proto.reason import Reason

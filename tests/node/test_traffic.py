@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from quorumlog.machine.part import Parts
-from quorumlog.machine.topics import Topics
+from quorumlog.node.machine.part import Parts
+from quorumlog.node.machine.topics import Topics
 from quorumlog.node.raft_group.traffic import Traffic
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import grpc
 import pytest
 
-from quorumlog.machine.feature_level import NEWEST_LEVEL
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import service_pb2
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
 

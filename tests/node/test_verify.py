@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.machine.machine import LogMachine
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.verify import main
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.log import Log, LogIdentity, LogOptions

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from deploy.release.distribution import build_wheel
-from deploy.release.source import TOP
-from quorumlog.machine import feature_level
+from quorumlog.node.machine import feature_level
 from tests.previous import RELEASES
 from tests.support.waiting import UNIT_S
+from tools.release.distribution import build_wheel
+from tools.release.source import TOP
 
 REQUIRE_RELEASES = "QUORUMLOG_REQUIRE_RELEASES"
 CACHE = TOP / "build" / "releases"

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorumlog.machine.machine import LogMachine
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.raft.base.errors import Busy
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.raft.config import RaftConfig

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.machine.machine import LogMachine
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
 from quorumlog.raft.engine.hard_state import HardState

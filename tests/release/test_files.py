@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from deploy.release.archive import read_archive
-from deploy.release.distribution import build_sdist, build_wheel
-from deploy.release.protos import build_protos
-from deploy.release.source import TOP, Source
+from tests.test_packages import FOLDERS
+from tools.release.archive import read_archive
+from tools.release.distribution import build_sdist, build_wheel
+from tools.release.protos import build_protos
+from tools.release.source import TOP, Source
 
 pytestmark = [
     pytest.mark.integration,
@@ -37,10 +38,12 @@ def test_two_builds_are_equal_and_complete(tmp_path_factory: pytest.TempPathFact
 
     _, wheel, protos = first
     with zipfile.ZipFile(wheel) as archive:
-        shipped = {name.removeprefix("quorumlog/") for name in archive.namelist()}
-    packages = [name.partition("/")[0] for name in shipped if name.endswith("/__init__.py")]
-    tracked = subprocess.check_output(["git", "ls-files", *packages], cwd=TOP, text=True).splitlines()
-    assert {name for name in tracked if not name.endswith(".md")} - shipped == set(), "add to package-data"
+        shipped = set(archive.namelist())
+    tracked = subprocess.check_output(["git", "ls-files", *FOLDERS], cwd=TOP, text=True).splitlines()
+    files = [name for name in tracked if not name.endswith((".md", ".in")) and (TOP / name).is_file()]
+    assert {f"quorumlog/{name.removeprefix('quorumlog/')}" for name in files} - shipped == set(), (
+        "add to package-data"
+    )
 
     for name, content in read_archive(protos).items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

@@ -18,8 +18,8 @@ import grpc.aio
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.link import refusal
-from quorumlog.machine.result import Refused
 from quorumlog.node.grpc.status import status_for
+from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.channels import Lent
 from quorumlog.node.service.call import ANYONE, without_margin
 from quorumlog.node.service.refusal_table import failure_for, refused_for

@@ -18,12 +18,12 @@ from unittest.mock import patch
 
 from quorumlog.client.base.errors import GroupFenced, OutcomeUnknown, Unavailable
 from quorumlog.client.transaction.processor import AsyncProcessor
-from quorumlog.machine import commands
-from quorumlog.machine.group import offsets, ownership, settles
-from quorumlog.machine.producer import producers, transactions
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.plan import Compaction
 from quorumlog.node.config import data_directory as directory
+from quorumlog.node.machine import commands
+from quorumlog.node.machine.group import offsets, ownership, settles
+from quorumlog.node.machine.producer import producers, transactions
 from quorumlog.node.raft_group import freshness as consistency
 from quorumlog.raft.engine import durability, journal, membership, peers
 from quorumlog.raft.engine import hard_state as hardstate

@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING
 
 from quorumlog.client.base.errors import OffsetOutOfRange
 from quorumlog.client.base.metadata import BatchMetadata
-from quorumlog.machine.result import Appended, CommandResult, Transacted
+from quorumlog.node.machine.result import Appended, CommandResult, Transacted
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import BatchColumns, decode_batch
 from quorumlog.proto.delays import PREFIX

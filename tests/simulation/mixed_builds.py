@@ -7,7 +7,7 @@ from itertools import product
 from typing import TYPE_CHECKING, Final
 
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.machine.feature_level import NEWEST_LEVEL
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import service_pb2
 from tests.simulation.clients import Client
 

@@ -15,12 +15,12 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
-from quorumlog.machine.feature_level import NEWEST_LEVEL, FeatureLevel, UnknownEntry
-from quorumlog.machine.machine import LogMachine
-from quorumlog.machine.result import CommandResult
 from quorumlog.node.config.data_directory import DirectoryRefused, open_directory
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL, FeatureLevel, UnknownEntry
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.result import CommandResult
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup

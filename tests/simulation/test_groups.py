@@ -9,7 +9,7 @@ import pytest
 
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.group.reading import GroupReading
-from quorumlog.machine.group.group import Group
+from quorumlog.node.machine.group.group import Group
 from quorumlog.proto.token import NO_TOKEN
 from tests.simulation.node import Node
 from tests.simulation.program import Program

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.machine.feature_level import NEWEST_LEVEL
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.raft.base.errors import EXIT_TOO_OLD
 from tests.simulation.mixed_builds import OLDER_LEVEL
 from tests.simulation.run import TOPIC, Audit, Run

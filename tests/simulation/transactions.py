@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.transaction.transaction import AsyncTransaction
-from quorumlog.machine.result import Transacted
+from quorumlog.node.machine.result import Transacted
 from quorumlog.proto import entry_pb2
 from tests.simulation.loop import SimulatedLoop
 from tests.simulation.program import Program

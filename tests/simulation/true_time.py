@@ -14,7 +14,7 @@ import math
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from quorumlog.machine.clock_changes import CLOCK_LEVEL
+from quorumlog.node.machine.clock_changes import CLOCK_LEVEL
 from quorumlog.raft.replication.cluster_clock import TOLERANCE_MS
 from quorumlog.raft.upkeep.retention_clock import CATCH_UP
 

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from quorumlog.machine.machine import LogMachine
-from quorumlog.machine.result import CommandResult
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.result import CommandResult
 from quorumlog.proto import batch_pb2, entry_pb2
 from quorumlog.proto.batch import encode_values
 from quorumlog.proto.entry import command_fragment, entry_parts

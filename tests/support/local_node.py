@@ -16,13 +16,13 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.grpc.credentials import credentials
-from quorumlog.machine.machine import LogMachine
 from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import NodeDirectory
 from quorumlog.node.config.node_config import Config, Given, build
 from quorumlog.node.config.parse import Address
 from quorumlog.node.grpc.front import GrpcFront
 from quorumlog.node.http.front import HttpFront
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.node import Node
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.wire.front import WireFront

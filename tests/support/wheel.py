@@ -10,12 +10,12 @@ from pathlib import Path
 TOP = Path(__file__).parents[2]
 
 # A build leaves files in its source, and takes what an earlier one has left there.
-_LEFT_OUT = (".venv*", ".git", "build", "dist", "*.egg-info", "var", ".*_cache", ".links", "__pycache__")
+_LEFT_OUT = (".venv*", ".git", "build", "dist", "*.egg-info", "var", ".*_cache", "__pycache__")
 
 
 def copy_checkout(target: Path) -> Path:
     """Copy the checkout as a fresh clone has it, with uncommitted changes."""
-    return Path(shutil.copytree(TOP, target, ignore=shutil.ignore_patterns(*_LEFT_OUT)))
+    return Path(shutil.copytree(TOP, target, symlinks=True, ignore=shutil.ignore_patterns(*_LEFT_OUT)))
 
 
 def build_wheel(directory: Path) -> Path:

@@ -12,11 +12,11 @@ from pathlib import Path
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
 
-from deploy.release.distribution import build_sdist, build_wheel
-from deploy.release.image import build_image, docker
-from deploy.release.protos import build_protos
-from deploy.release.sbom import build_sbom
-from deploy.release.source import Source
+from tools.release.distribution import build_sdist, build_wheel
+from tools.release.image import build_image, docker
+from tools.release.protos import build_protos
+from tools.release.sbom import build_sbom
+from tools.release.source import Source
 
 _TRIAL = ("local", "--once", "--directory", "/var/lib/quorumlog/trial")
 

@@ -8,8 +8,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from deploy.release.archive import read_archive, write_archive
-from deploy.release.source import Source
+from tools.release.archive import read_archive, write_archive
+from tools.release.source import Source
 
 
 def build_sdist(source: Source, directory: Path) -> Path:

@@ -14,8 +14,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from deploy.release.archive import read_archive, redate, write_archive
-from deploy.release.source import Source
+from tools.release.archive import read_archive, redate, write_archive
+from tools.release.source import Source
 
 # Fields of an image's configuration that describe the build and its machine.
 _OF_THE_BUILD = ("container", "container_config", "docker_version")

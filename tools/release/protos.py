@@ -8,7 +8,7 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-from deploy.release.archive import write_archive
+from tools.release.archive import write_archive
 
 DESCRIPTORS = "descriptors.binpb"
 

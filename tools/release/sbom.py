@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from deploy.release.archive import read_archive
+from tools.release.archive import read_archive
 
 Component = dict[str, Any]
 

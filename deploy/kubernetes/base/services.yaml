@@ -1,4 +1,4 @@
-# Made by deploy/generate_kubernetes.py from chart/templates/services.yaml.
+# Made by tools/generate_kubernetes.py from chart/templates/services.yaml.
 # The pods' names in the DNS: quorumlog-0.quorumlog-headless. Nodes have to find each other before they are ready.
 apiVersion: v1
 kind: Service

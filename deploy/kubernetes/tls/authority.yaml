@@ -1,4 +1,4 @@
-# Made by deploy/generate_kubernetes.py from chart/templates/authority.yaml.
+# Made by tools/generate_kubernetes.py from chart/templates/authority.yaml.
 # The authority that signs the certificates of this cluster's nodes and clients, and no others.
 apiVersion: cert-manager.io/v1
 kind: Issuer

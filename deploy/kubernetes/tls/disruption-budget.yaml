@@ -1,4 +1,4 @@
-# Made by deploy/generate_kubernetes.py from chart/templates/disruption-budget.yaml.
+# Made by tools/generate_kubernetes.py from chart/templates/disruption-budget.yaml.
 # When hosts are emptied or updated, pods go one after the other.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

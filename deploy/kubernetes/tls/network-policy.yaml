@@ -1,4 +1,4 @@
-# Made by deploy/generate_kubernetes.py from chart/templates/network-policy.yaml.
+# Made by tools/generate_kubernetes.py from chart/templates/network-policy.yaml.
 # Only nodes of this cluster reach the peer port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

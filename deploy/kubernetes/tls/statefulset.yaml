@@ -1,4 +1,4 @@
-# Made by deploy/generate_kubernetes.py from chart/templates/statefulset.yaml.
+# Made by tools/generate_kubernetes.py from chart/templates/statefulset.yaml.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

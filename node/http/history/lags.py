@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.machine import LogMachine
-from quorumlog.machine.topics import Topic
 from quorumlog.node.http.pace import paced
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.topics import Topic
 
 
 async def lags_of(machine: LogMachine, group: Group) -> AsyncIterator[tuple[Topic, list[int]]]:

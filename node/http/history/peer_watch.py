@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 
-from quorumlog.machine.topics import Topics
+from quorumlog.node.machine.topics import Topics
 from quorumlog.node.service.queue.inspection import QueueTotals
 from quorumlog.proto import service_pb2
 

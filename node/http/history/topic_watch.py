@@ -6,10 +6,10 @@ import math
 import time
 from typing import Final, NamedTuple
 
-from quorumlog.machine.topics import Topic
 from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.history.peer_watch import PeerWatch
 from quorumlog.node.http.pace import paced
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 

@@ -7,11 +7,11 @@ from functools import partial
 from itertools import zip_longest
 from typing import Any, Final
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.feature_level import FeatureLevel
-from quorumlog.machine.part import Handler, Part, Parts, Saved
-from quorumlog.machine.result import Refused, TopicArchived
-from quorumlog.machine.topics import Topics, unknown_id
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.result import Refused, TopicArchived
+from quorumlog.node.machine.topics import Topics, unknown_id
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic

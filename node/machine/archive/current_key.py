@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from quorumlog.machine.archive.archives import Archives
-from quorumlog.machine.archive.redactions import Redactions
-from quorumlog.machine.context import Context
-from quorumlog.machine.feature_level import FeatureLevel
-from quorumlog.machine.part import Handler, Part, Parts, Saved
-from quorumlog.machine.result import KeyChosen
-from quorumlog.machine.topics import Topics
+from quorumlog.node.machine.archive.archives import Archives
+from quorumlog.node.machine.archive.redactions import Redactions
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.result import KeyChosen
+from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
 
 COUNTING_LEVEL: Final = 3

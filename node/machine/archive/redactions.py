@@ -16,12 +16,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from quorumlog.machine.archive.archives import Archives
-from quorumlog.machine.context import Context
-from quorumlog.machine.feature_level import FeatureLevel
-from quorumlog.machine.part import Handler, Part, Parts, Saved
-from quorumlog.machine.result import RecordsRedacted, Refused
-from quorumlog.machine.topics import Topic, Topics, unknown_id, unknown_partition
+from quorumlog.node.machine.archive.archives import Archives
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.result import RecordsRedacted, Refused
+from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED

@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.group.member import Member
-from quorumlog.machine.group.ownership import Ownership
-from quorumlog.machine.topics import Topic
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.group.member import Member
+from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.topics import Topic
 from quorumlog.proto import entry_pb2
 
 MAX_EVENTS: Final = 32

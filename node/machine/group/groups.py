@@ -6,12 +6,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from functools import partial
 from typing import Any, Final
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.group.group import FrozenGroup, Group
-from quorumlog.machine.group.ownership import Ownership
-from quorumlog.machine.part import Handler, Part, Parts, Saved
-from quorumlog.machine.result import GroupConfigured, GroupCreated, GroupDeleted, Refused
-from quorumlog.machine.topics import Topic, Topics, has_controls, unknown_id
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.group.group import FrozenGroup, Group
+from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.result import GroupConfigured, GroupCreated, GroupDeleted, Refused
+from quorumlog.node.machine.topics import Topic, Topics, has_controls, unknown_id
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.protocol import FOR_EVER_MS

@@ -6,12 +6,12 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.group.groups import Groups
-from quorumlog.machine.group.member import Member
-from quorumlog.machine.part import Handler, Part, Parts, Place
-from quorumlog.machine.result import MemberJoined, MembersLeft, Refused
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.groups import Groups
+from quorumlog.node.machine.group.member import Member
+from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.result import MemberJoined, MembersLeft, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 

@@ -7,12 +7,12 @@ from functools import partial
 from itertools import repeat
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.group.group import MAX_EVENTS, Group
-from quorumlog.machine.group.groups import Groups
-from quorumlog.machine.part import Handler, Part, Parts, Place
-from quorumlog.machine.result import GroupSought, OffsetsCommitted, Refused
-from quorumlog.machine.topics import Topic, Topics, unknown_id, unknown_partition
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.group.group import MAX_EVENTS, Group
+from quorumlog.node.machine.group.groups import Groups
+from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.result import GroupSought, OffsetsCommitted, Refused
+from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 

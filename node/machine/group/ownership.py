@@ -6,7 +6,7 @@ from array import array
 from collections.abc import Iterator
 from typing import Final
 
-from quorumlog.machine.group.settled import Settled
+from quorumlog.node.machine.group.settled import Settled
 from quorumlog.proto import entry_pb2
 
 NO_ONE: Final = 2**64 - 1  # waits for a partition that its owner has to give back

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.group.groups import Groups
-from quorumlog.machine.group.ownership import Ownership
-from quorumlog.machine.group.settled import Failure, Run, Settled, runs_of
-from quorumlog.machine.part import Handler, Part, Parts, Place
-from quorumlog.machine.result import RecordsSettled, Refused
-from quorumlog.machine.topics import Topic, Topics, unknown_id, unknown_partition
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.groups import Groups
+from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.group.settled import Failure, Run, Settled, runs_of
+from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.result import RecordsSettled, Refused
+from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import NamedTuple, TypeAlias
 
-from quorumlog.machine.result import Appended, LastTransaction
+from quorumlog.node.machine.result import Appended, LastTransaction
 from quorumlog.proto import entry_pb2
 
 RECENT_BATCHES = 5  # as in Kafka: a client keeps at most so many unacknowledged batches per partition

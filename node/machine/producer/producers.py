@@ -19,9 +19,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.part import Handler, Part, Parts, Saved
-from quorumlog.machine.producer.producer import (
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.producer.producer import (
     FrozenProducer,
     Produced,
     Producer,
@@ -29,8 +29,8 @@ from quorumlog.machine.producer.producer import (
     Stream,
     StreamKey,
 )
-from quorumlog.machine.result import Appended, ProducerOpened, ProducersForgotten, Refused
-from quorumlog.machine.topics import has_controls
+from quorumlog.node.machine.result import Appended, ProducerOpened, ProducersForgotten, Refused
+from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.reason import Reason

@@ -13,11 +13,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorumlog.machine.context import Context
-from quorumlog.machine.part import Handler, Part, Parts, Place
-from quorumlog.machine.producer.producer import Producer
-from quorumlog.machine.producer.producers import Producers
-from quorumlog.machine.result import LastTransaction, Refused, Transacted
+from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.producer.producer import Producer
+from quorumlog.node.machine.producer.producers import Producers
+from quorumlog.node.machine.result import LastTransaction, Refused, Transacted
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, cast
 
-from quorumlog.machine.result import Appended
 from quorumlog.node.config.node_config import Limits
+from quorumlog.node.machine.result import Appended
 from quorumlog.node.raft_group.leadership import Leadership, rests_on_state
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup

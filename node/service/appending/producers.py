@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorumlog.machine.result import ProducerOpened
+from quorumlog.node.machine.result import ProducerOpened
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup

@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from quorumlog.machine.group.settled import Settled
-from quorumlog.machine.producer.producer import RECENT_BATCHES
-from quorumlog.machine.result import NO_OFFSET, Appended, Transacted
 from quorumlog.node.config.node_config import Limits
+from quorumlog.node.machine.group.settled import Settled
+from quorumlog.node.machine.producer.producer import RECENT_BATCHES
+from quorumlog.node.machine.result import NO_OFFSET, Appended, Transacted
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal

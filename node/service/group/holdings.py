@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from quorumlog.machine.group.group import Group
+from quorumlog.node.machine.group.group import Group
 from quorumlog.proto import entry_pb2, service_pb2
 
 

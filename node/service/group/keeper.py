@@ -8,13 +8,13 @@ import logging
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.group.member import Member
-from quorumlog.machine.result import Refused
 from quorumlog.node.coordinator.coordinator import Coordinator
 from quorumlog.node.coordinator.expiry import expired, unused_names
 from quorumlog.node.coordinator.lease_clock import LeaseClock
 from quorumlog.node.coordinator.readers import Readers
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.member import Member
+from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal

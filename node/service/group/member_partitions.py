@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from quorumlog.machine.context import STAMP_BITS
-from quorumlog.machine.group.group import Group
 from quorumlog.node.coordinator.coordinator import GIVE_BACK_S
+from quorumlog.node.machine.context import STAMP_BITS
+from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.session import token_at

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.result import GroupCreated
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.result import GroupCreated
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal

@@ -7,10 +7,10 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Final
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.group.member import Member
-from quorumlog.machine.group.memberships import unknown_member
-from quorumlog.machine.result import MemberJoined, Refused
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.member import Member
+from quorumlog.node.machine.group.memberships import unknown_member
+from quorumlog.node.machine.result import MemberJoined, Refused
 from quorumlog.node.raft_group.leadership import not_leader
 from quorumlog.node.raft_group.proposals import run_alone, run_together
 from quorumlog.node.raft_group.raft_group import RaftGroup

@@ -9,8 +9,8 @@ import asyncio
 from dataclasses import replace
 from typing import Final
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.topics import Topic
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place

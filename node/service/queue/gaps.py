@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final
 
-from quorumlog.machine.group.settled import Settled
+from quorumlog.node.machine.group.settled import Settled
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Selection
 from quorumlog.proto import service_pb2

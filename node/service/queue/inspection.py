@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.topics import Topic
 from quorumlog.node.coordinator.dispatcher import Dispatcher
 from quorumlog.node.coordinator.queue_partition import QueuePartition
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at

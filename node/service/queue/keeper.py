@@ -11,13 +11,13 @@ from dataclasses import replace
 from itertools import groupby, islice
 from typing import Any, Final, Protocol
 
-from quorumlog.machine.group.settled import Failure, Settled
-from quorumlog.machine.result import Refused
 from quorumlog.node.coordinator.assignors import Place
 from quorumlog.node.coordinator.dispatcher import Dispatcher, Job
 from quorumlog.node.coordinator.lease_clock import LeaseClock
 from quorumlog.node.coordinator.queue_partition import Range
 from quorumlog.node.coordinator.readers import Readers
+from quorumlog.node.machine.group.settled import Failure, Settled
+from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place as TopicPlace

@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final
 
-from quorumlog.machine.group.group import Group
-from quorumlog.machine.group.settled import Run, runs_of
-from quorumlog.machine.topics import unknown_id, unknown_partition
 from quorumlog.node.coordinator.dispatcher import Dispatcher, Job
 from quorumlog.node.coordinator.queue_partition import Range
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.settled import Run, runs_of
+from quorumlog.node.machine.topics import unknown_id, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at

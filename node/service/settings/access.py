@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 
-from quorumlog.machine.result import AccessChanged
 from quorumlog.node.config.grants import GrantTable, granted, why_allowed
 from quorumlog.node.logs.audit import audit
+from quorumlog.node.machine.result import AccessChanged
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup

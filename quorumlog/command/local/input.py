@@ -68,7 +68,7 @@ def choose_input(path: str | None) -> Path:
 
 
 def _own_texts() -> list[Path]:
-    readme = Path(__file__).resolve().parent.parent / "README.md"  # beside the sources
+    readme = Path(__file__).resolve().parents[3] / "README.md"  # beside the sources
     files = importlib.metadata.files("quorumlog") or []
     return [readme, *(Path(str(file.locate())) for file in files if file.name == "METADATA")]
 

@@ -1,4 +1,4 @@
-# Made by deploy/generate_kubernetes.py from chart/templates/service-monitor.yaml.
+# Made by tools/generate_kubernetes.py from chart/templates/service-monitor.yaml.
 # Prometheus asks every pod, ready or not.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

@@ -1,4 +1,4 @@
-# Made by deploy/generate_kubernetes.py.
+# Made by tools/generate_kubernetes.py.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
