@@ -30,15 +30,21 @@ class _Reserve:
 
     def __init__(self) -> None:
         self._spares: list[int] = []
+        self._wanted = SPARES
         self.refill()
 
     def __del__(self) -> None:
-        while self._spares:
-            os.close(self._spares.pop())
+        self.close()
+
+    def close(self) -> None:
+        self._wanted = 0  # a file that closes later must not refill it
+        with contextlib.suppress(IndexError):
+            while True:
+                os.close(self._spares.pop())
 
     @property
     def is_in_use(self) -> bool:
-        return len(self._spares) < SPARES
+        return len(self._spares) < self._wanted
 
     def refill(self) -> None:
         with contextlib.suppress(OSError):
@@ -85,7 +91,7 @@ class _ReservedFile(OsFile):
 
 
 class ReservedFiles(OsFiles):
-    """See the module. The spares and the directories close with the last reference to it or its files."""
+    """See the module."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -95,6 +101,11 @@ class ReservedFiles(OsFiles):
     def cache_limit(self, usual: int) -> int:
         """See FileSystem."""
         return min(usual, 2) if self._reserve.is_in_use else usual
+
+    def release(self) -> None:
+        """See FileSystem."""
+        self._reserve.close()
+        self._directories.clear()
 
     def _open(self, path: Path, flags: int) -> File:
         return self._reserve.run(partial(_ReservedFile, path, flags, self._reserve))

@@ -150,6 +150,9 @@ class FileSystem(Protocol):
     def free_bytes(self, path: Path) -> int:
         """Return the free space of the file system that holds a directory."""
 
+    def release(self) -> None:
+        """Close the descriptors that it keeps for a log: the log is closed."""
+
     def cache_limit(self, usual: int) -> int:
         """Return how many files a cache may keep open now: fewer than usual while descriptors are scarce."""
 
@@ -347,6 +350,9 @@ class OsFiles:
         """See FileSystem."""
         status = os.statvfs(path)
         return status.f_bavail * status.f_frsize
+
+    def release(self) -> None:
+        """See FileSystem."""
 
     def cache_limit(self, usual: int) -> int:
         """See FileSystem."""

@@ -358,13 +358,13 @@ class Log(LogWriter):
         except OSError as error:
             raise self._fail(error) from error
         finally:
-            self._is_closed = True
-            self._lock.release()
+            self.abandon()
 
     def abandon(self) -> None:
         """Release the directory and write nothing, as if the process had been killed."""
         self._is_closed = True
         self._lock.release()
+        self._directory.files.release()
 
     def _close_cleanly(self) -> None:
         self.sync()

@@ -19,6 +19,7 @@ from quorumlog.client import AsyncClient, Client
 from quorumlog.client.base import errors
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.node.observe.descriptors import open_descriptors
+from quorumlog.storage import descriptor_reserve
 from tests.client.conftest import addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S, eventually
@@ -163,3 +164,10 @@ def test_a_dropped_client_leaves_no_descriptors(distant: FakeCluster) -> None:
         deadline.wait(0.05 * UNIT_S)
     assert open_files() <= before
     assert threading.active_count() <= threads
+
+
+def test_closing_an_embedded_log_frees_its_spare_descriptors(tmp_path: Path) -> None:
+    before = open_files()
+    with quorumlog.open(tmp_path / "log") as log:
+        log.ensure_topic("t")
+    assert len(open_descriptors()) < before + descriptor_reserve.SPARES

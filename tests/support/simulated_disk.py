@@ -419,6 +419,9 @@ class SimulatedDisk:
         """See storage.files."""
         return False
 
+    def release(self) -> None:
+        pass
+
     def cache_limit(self, usual: int) -> int:
         return usual
 
