@@ -1228,16 +1228,18 @@ class MemberWelcome(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., heartbeat_ms: _Optional[int] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ...) -> None: ...
 
 class JobsGiven(_message.Message):
-    __slots__ = ("ranges", "timeout_ms", "token", "settled")
+    __slots__ = ("ranges", "timeout_ms", "token", "settled", "time_ms")
     RANGES_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
     ranges: _containers.RepeatedCompositeFieldContainer[JobRange]
     timeout_ms: int
     token: bytes
     settled: _containers.RepeatedCompositeFieldContainer[MemberSettled]
-    def __init__(self, ranges: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., timeout_ms: _Optional[int] = ..., token: _Optional[bytes] = ..., settled: _Optional[_Iterable[_Union[MemberSettled, _Mapping]]] = ...) -> None: ...
+    time_ms: int
+    def __init__(self, ranges: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., timeout_ms: _Optional[int] = ..., token: _Optional[bytes] = ..., settled: _Optional[_Iterable[_Union[MemberSettled, _Mapping]]] = ..., time_ms: _Optional[int] = ...) -> None: ...
 
 class MemberSettled(_message.Message):
     __slots__ = ("number", "refused", "failure")
@@ -1308,12 +1310,14 @@ class OpenDelaysRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., dead_letters: _Optional[str] = ...) -> None: ...
 
 class OpenDelaysResponse(_message.Message):
-    __slots__ = ("topic", "token")
+    __slots__ = ("topic", "token", "time_ms")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     token: bytes
-    def __init__(self, topic: _Optional[str] = ..., token: _Optional[bytes] = ...) -> None: ...
+    time_ms: int
+    def __init__(self, topic: _Optional[str] = ..., token: _Optional[bytes] = ..., time_ms: _Optional[int] = ...) -> None: ...
 
 class InspectQueueRequest(_message.Message):
     __slots__ = ("group", "max_records")

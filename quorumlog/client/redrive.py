@@ -6,7 +6,6 @@ back once, whoever else does the same at this moment.
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Any, Final
 
 from quorumlog.client.queue.job import AsyncJob
@@ -28,13 +27,13 @@ async def redrive(client: AsyncClient, group: str) -> int:
         return 0
     opened = await call(service_pb2.OpenDelaysRequest(group=group), write=True)
     client._connection.saw(opened.token)
-    until_ms = time.time_ns() // 1_000_000
+    ends = await client.end_offsets(described.dead_letters)
     moved = 0
 
     async def move(job: AsyncJob[Any, Any]) -> None:
         nonlocal moved
         about = {name: value for name, value in job.headers if name.startswith(dead_letters.PREFIX)}
-        if job.record.append_time_ms > until_ms:  # it came meanwhile: it stays, when this queue is closed
+        if job.record.offset >= ends.get(job.record.partition, 0):  # it came meanwhile, and stays
             job._is_settled = True
         elif about.get(dead_letters.GROUP_HEADER, b"").decode() != group:
             await job.ack()

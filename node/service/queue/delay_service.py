@@ -54,5 +54,7 @@ class DelayService:
                 if refusal.refused.reason is not Reason.TOPIC_EXISTS:
                     raise
         return pb.OpenDelaysResponse(
-            topic=name, token=token_at(machine, machine.applied_index)
+            topic=name,
+            token=token_at(machine, machine.applied_index),
+            time_ms=self._raft_group.consensus.cluster_time_ms,
         ).SerializeToString()

@@ -50,6 +50,7 @@ class MemberJobs:
         self.group_id = group.group_id
         self.member_id = member_id
         self._machine = raft_group.machine
+        self._consensus = raft_group.consensus
         self._keeper = keeper
         self._caller = caller
         self._held = self._jobs(join.jobs)
@@ -78,6 +79,7 @@ class MemberJobs:
             ranges=self._ranges(jobs),
             timeout_ms=min(timeout_ms or HANDLER_TIMEOUT_MS, 2**32 - 1),
             token=token_at(self._machine, self._machine.applied_index),
+            time_ms=self._consensus.cluster_time_ms,
         )
         self._tell(pb.GroupMessage(jobs=given))
 

@@ -17,8 +17,14 @@ def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
     return record._replace(topic=sent_to, headers=headers)
 
 
-def is_too_late(record: Record[Any, Any], now_ms: int) -> bool:
-    """Say whether the sender wants no one to do it any more."""
+def is_too_late(record: Record[Any, Any], stored_in: str, now_ms: int) -> bool:
+    """Return whether a job has expired at `now_ms`, the cluster's time. `stored_in`: its real topic.
+
+    The deadline of a delayed job is in the cluster's time. That of any other job is by the sender's clock,
+    like its timestamp, so the append time shows how far that clock was off.
+    """
+    if not stored_in.startswith(PREFIX):
+        now_ms += record.timestamp_ms - record.append_time_ms
     return any(
         name == EXPIRES_HEADER and value.isdigit() and int(value) < now_ms for name, value in record.headers
     )

@@ -6,7 +6,7 @@ import asyncio
 import datetime as dt
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import HeadersArgument, header_pairs, shown, whole_number
@@ -19,6 +19,8 @@ from quorumlog.client.queue.options import QueueOptions
 from quorumlog.client.queue.settings import apply_settings
 from quorumlog.proto import service_pb2
 from quorumlog.proto.delays import EXPIRES_HEADER, TOPIC_HEADER, lane_of
+
+_CLOCK_VALID_MS: Final = 10_000  # by the wall clock, so that a suspended machine asks again, too
 
 
 class JobSender:
@@ -35,6 +37,8 @@ class JobSender:
         self._producer = producer
         self._later = ""  # the topic for delayed jobs
         self._opening = asyncio.Lock()
+        self._clock_read_ms = -_CLOCK_VALID_MS  # the wall clock when the cluster's time was last read
+        self._clock_offset_ms = 0.0  # the cluster's time less the monotonic clock
 
     async def send(
         self,
@@ -50,11 +54,12 @@ class JobSender:
         delay_ms = _delay_ms(delay, at, now_ms)
         pairs = header_pairs(headers) if headers else ()
         if expires is not None:
-            until_ms = now_ms + delay_ms + duration_ms("expires", expires)
+            until_ms = delay_ms + duration_ms("expires", expires)
+            until_ms += await self._cluster_time_ms() if delay_ms else now_ms  # see is_too_late()
             pairs = (*pairs, (EXPIRES_HEADER, b"%d" % until_ms))
         producer = self._producer()
         if not delay_ms:
-            return await producer.send(topic, value, key, pairs)
+            return await producer.send(topic, value, key, pairs, timestamp_ms=now_ms)
         pairs = (*pairs, (TOPIC_HEADER, topic.encode()))
         record = producer._checked(value, key, pairs, lane_of(delay_ms), None)
         later = self._later or await self._open_delays()
@@ -74,16 +79,29 @@ class JobSender:
     async def _open_delays(self) -> str:
         async with self._opening:
             if not self._later:
-                await self._connection.topics.partitions(self._topic(), fresh=True)  # it exists
-                join = self._options.join
-                request = service_pb2.OpenDelaysRequest(
-                    group=self._options.group, settings=join.settings, dead_letters=join.dead_letters
-                )
-                response = await self._connection.call(request, write=True)
-                self._connection.saw(response.token)
-                await apply_settings(self._connection, self._options)
-                self._later = response.topic
+                await self._open()
             return self._later
+
+    async def _cluster_time_ms(self) -> int:
+        async with self._opening:
+            if abs(time.time_ns() // 1_000_000 - self._clock_read_ms) > _CLOCK_VALID_MS:
+                await self._open()
+            return int(self._clock_offset_ms + time.monotonic() * 1000)
+
+    async def _open(self) -> None:
+        """Create the topic for delayed jobs if it is missing, and read the cluster's time."""
+        await self._connection.topics.partitions(self._topic(), fresh=True)  # it exists
+        join = self._options.join
+        request = service_pb2.OpenDelaysRequest(
+            group=self._options.group, settings=join.settings, dead_letters=join.dead_letters
+        )
+        response = await self._connection.call(request, write=True)
+        self._connection.saw(response.token)
+        self._clock_read_ms = time.time_ns() // 1_000_000
+        self._clock_offset_ms = (response.time_ms or self._clock_read_ms) - time.monotonic() * 1000
+        if response.topic != self._later:
+            await apply_settings(self._connection, self._options)
+            self._later = response.topic
 
 
 def _delay_ms(delay: str | dt.timedelta | None, at: object, now_ms: int) -> int:
