@@ -136,6 +136,7 @@ simulate: setup
 bench: setup
 	@$(BIN)/python -m bench $(if $(ONLY),--only $(ONLY)) --peers '$(PEERS)' $(if $(REPEATS),--repeats $(REPEATS)) \
 		$(if $(GIB),--gib $(GIB))
+	@$(BIN)/python tools/generate_performance.py
 
 # A steady load for a long time: memory, open files, threads and disks of the nodes must not grow.
 soak: setup
@@ -193,6 +194,7 @@ generated: setup
 	@$(BIN)/python tools/generate_sync.py --check
 	@$(BIN)/python tools/generate_monitoring.py --check
 	@$(BIN)/python tools/generate_kubernetes.py --check
+	@$(BIN)/python tools/generate_performance.py --check
 
 proto: setup
 	@$(BIN)/python proto/generate.py
