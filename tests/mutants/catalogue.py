@@ -1,4 +1,4 @@
-"""The planted bugs, by room. The first eight were planted by a review, and escaped then."""
+"""The planted bugs, by package."""
 
 from __future__ import annotations
 
