@@ -168,7 +168,7 @@ class NotLeader(Unavailable):
 
 
 class Busy(Unavailable):
-    """The server's queue of proposals is full."""
+    """The server's queue of proposals is full, or it has too many calls in flight."""
 
     code = "BUSY"
 

@@ -29,6 +29,7 @@ _BY_STATUS: dict[grpc.StatusCode, type[QuorumlogError]] = {
     grpc.StatusCode.UNAUTHENTICATED: errors.Unauthenticated,
     grpc.StatusCode.DATA_LOSS: errors.DataDamaged,
 }
+_TOO_MANY_CALLS = "Concurrent RPC limit exceeded"  # also RESOURCE_EXHAUSTED: only the text differs
 _UNKNOWN_METHOD = f"check that this is a quorumlog client port; if it is, {protocol.UPGRADE_STEP}"
 
 
@@ -37,6 +38,9 @@ def from_rpc(error: grpc.aio.AioRpcError, address: str) -> QuorumlogError:
     info = error_info(error)
     if info is not None:
         translated = refusal(info.reason, error.details() or "", info.metadata, address)
+    elif _TOO_MANY_CALLS in (error.details() or ""):
+        cause = "the node has reached limits.concurrent_calls"
+        translated = errors.Busy(cause, attempts=[Attempt(address, cause)])
     else:
         cause = cause_of(error.details() or error.code().name)
         kind = _BY_STATUS.get(error.code(), QuorumlogError)
