@@ -9,11 +9,13 @@ from quorumlog.node.coordinator.assignors import Place
 
 
 class Backlog:
-    """Topics take turns by weight. Within a topic, the partition with the most ready records is first."""
+    """Topics take turns by weight. The partitions of a topic are served round-robin."""
 
     def __init__(self) -> None:
         self.total = 0  # ready records
-        self._ready: dict[int, dict[int, int]] = {}  # topic id -> partition -> ready records, above 0
+        self._ready: dict[
+            int, dict[int, int]
+        ] = {}  # topic id -> partition, in turn -> ready records, above 0
         self._served: dict[int, float] = {}  # topic id -> records given out, divided by its weight
         self._turns: dict[
             frozenset[int], list[tuple[float, int]]
@@ -23,10 +25,11 @@ class Backlog:
         """Set how many records of a partition are ready."""
         topic_id, partition = place
         counts = self._ready.setdefault(topic_id, {})
-        self.total += records - counts.pop(partition, 0)
-        if records:
-            counts[partition] = records
-        elif not counts:
+        self.total += records - counts.get(partition, 0)
+        counts[partition] = records
+        if not records:
+            del counts[partition]
+        if not counts:
             del self._ready[topic_id]
 
     def begin_round(self) -> None:
@@ -36,8 +39,12 @@ class Backlog:
         self._served = {topic_id: records - least for topic_id, records in served.items()}
         self._turns.clear()
 
-    def serve(self, topic_id: int, share: float) -> None:
-        """Note that a topic has had a turn; `share`: its records, divided by its weight."""
+    def serve(self, place: Place, share: float) -> None:
+        """Note that a partition has had a turn; `share`: its records, divided by the topic's weight."""
+        topic_id, partition = place
+        counts = self._ready.get(topic_id, {})
+        if partition in counts:
+            counts[partition] = counts.pop(partition)
         self._served[topic_id] += share
 
     def in_turn(self, topic_ids: frozenset[int]) -> Generator[Place, None, None]:
@@ -55,7 +62,7 @@ class Backlog:
                     heapq.heappush(heap, (self._served[topic_id], topic_id))
                 elif counts:
                     passed.append((served, topic_id))
-                    for partition in sorted(counts, key=counts.__getitem__, reverse=True):
+                    for partition in list(counts):
                         yield topic_id, partition
         finally:
             for each in passed:

@@ -302,7 +302,7 @@ class Dispatcher:
                 self._backlog.count(place, partition.ready(end, now_s))
                 if records is not None:
                     weight = self.group.settings.weights.get(topic.name, 1)
-                    self._backlog.serve(place[0], records.count / max(1, weight))
+                    self._backlog.serve(place, records.count / max(1, weight))
                     return Job(member_id, place, partition.granted_at, records)
         return None
 

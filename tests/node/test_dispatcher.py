@@ -220,6 +220,28 @@ def test_topics_have_weights(side: Side) -> None:
     assert Counter(order) == {urgent: 30, 1: 10}
 
 
+def test_a_busy_partition_does_not_starve_the_others(side: Side) -> None:
+    side.node.one(create("wide", 3))
+    topic = side.node.machine.topics.named("wide")
+    assert topic is not None
+    for partition, count in enumerate((100, 2, 50)):
+        side.node.one(append(topic.topic_id, [b"x"] * count, partition=partition))
+    moves = pb.TopicMoves(topic_id=topic.topic_id, partitions=[0, 1, 2], members=[0, 0, 0])
+    group = side.group
+    side.do(
+        assign_partitions=pb.AssignPartitions(
+            group_id=group.group_id, expected_epoch=group.epoch, topics=[moves]
+        )
+    )
+    member = side.join("a", 0, topics=("wide",))
+    served = []
+    for wanted in range(1, 9):
+        side.dispatcher.appended((topic.topic_id, 0))
+        side.dispatcher.want(member, wanted)
+        served += [job.place[1] for job in side.dispatcher.hand_out(side.now_s)]
+    assert served == [0, 1, 2, 0, 1, 2, 0, 2]
+
+
 def test_a_rate_and_a_pause(side: Side) -> None:
     member = side.join("a", 100)
     settings = pb.GroupSettings(max_per_second=10, paused_for_ms=1_000)
