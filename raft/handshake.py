@@ -24,6 +24,7 @@ class Handshake:
     def __init__(self, site: Site, exchange: ConfirmationExchange) -> None:
         self._site = site
         self._exchange = exchange
+        self._seen_empty: dict[str, bytes] = {}  # by member: its last directory that came without a log
 
     def identity(self) -> PeerIdentity:
         """Return this node's identity."""
@@ -50,6 +51,8 @@ class Handshake:
     def why_refuse(self, peer_id: str, identity: PeerIdentity) -> str | None:
         """Why that peer can have no session; None: it can."""
         site = self._site
+        if identity.term == 0 and peer_id in site.members.current.members:
+            self._seen_empty[peer_id] = identity.directory_id
         if not may_be_same(identity.birth_id, site.machine.birth_id or site.machine.origin):
             return _OTHER_CLUSTER
         if self._has_other_log(peer_id, identity) or self._is_unproved_voter(peer_id, identity):
@@ -102,15 +105,18 @@ class Handshake:
         return is_known and not may_be_same(theirs, self._logged_birth_id())
 
     def _is_unproved_voter(self, peer_id: str, identity: PeerIdentity) -> bool:
-        """Is this leader's learner a voter by its own log, with no birth ids to compare?
+        """May this leader's learner be a voter by its own log, with no birth ids to compare?
 
-        A cluster that the first release founded may never have one.
+        A cluster that the first release founded may never have one. An older release does not say whether it
+        is a voter, and sends a birth id only after it has applied its log.
         """
         site = self._site
-        is_comparable = bool(identity.logged_birth_id and self._logged_birth_id())
-        return (
-            identity.is_voter and not is_comparable and site.engine.leads and site.members.is_learner(peer_id)
-        )
+        if not (site.engine.leads and site.members.is_learner(peer_id)):
+            return False
+        if identity.is_voter is None:
+            is_comparable = bool(identity.birth_id and site.machine.birth_id)
+            return not is_comparable and self._seen_empty.get(peer_id) != identity.directory_id
+        return identity.is_voter and not (identity.logged_birth_id and self._logged_birth_id())
 
     def why_forgotten(self, identity: PeerIdentity) -> str | None:
         """Why a peer knows less than its directory once confirmed, by its Hello; None: it does not."""

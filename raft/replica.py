@@ -396,6 +396,7 @@ class Replica:
         first = self.engine.no_op_index
         self.heartbeat.begin()
         self.follower.forget_claim()
+        self.roster.tell_network()  # a leader refuses peers that a follower accepts
         self.leader.start(name for name in self.members.current.members if name != self.config.node_id)
         self.proposer.proposals.forget_beyond(first - 1)
         logger.info("term %d: this node leads from entry %d on", term, first)

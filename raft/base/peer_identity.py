@@ -17,4 +17,4 @@ class PeerIdentity:
     feature_level: int = 1  # the highest that it knows
     birth_id: bytes = b""  # its cluster among all of that name, or the origin; empty: it does not know yet
     logged_birth_id: bytes = b""  # by its log, which may not be committed; see handshake.py
-    is_voter: bool = False  # by its own log; see Members.is_settled_voter
+    is_voter: bool | None = False  # by its own log (Members.is_settled_voter); None: an older release

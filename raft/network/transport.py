@@ -401,7 +401,7 @@ class Transport:
             hello.feature_level_max or 1,
             hello.birth_id,
             hello.logged_birth_id,
-            hello.is_voter,
+            hello.is_voter if hello.HasField("is_voter") else None,
         )
         reason, forgotten = self._why_not(connection, hello), None
         if reason is None:
@@ -477,7 +477,7 @@ class Transport:
                 durable_index=identity.durable_index,
                 birth_id=identity.birth_id,
                 logged_birth_id=identity.logged_birth_id,
-                is_voter=identity.is_voter,
+                is_voter=bool(identity.is_voter),
                 dialled=dialled,
                 feature_level_max=identity.feature_level,
                 client_address=config.client_address,
