@@ -89,14 +89,14 @@ def _is_news(record: logging.LogRecord) -> bool:
 
 def run(config: Config) -> int:
     """Run a node until it is asked to stop; return the exit code."""
-    import uvloop  # here, since main() says how to install it
+    from quorumlog.node.event_loop import EventLoop  # here, since main() says how to install uvloop
 
     if sys.stderr is not None:
         faulthandler.enable()  # says where a crash, or systemd's watchdog, found the node
     config = fit_descriptor_limit(config)
     exporting = export_spans(config.node_id, os.environ)
     try:
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        with asyncio.Runner(loop_factory=EventLoop) as runner:
             runner.run(_serve(config))
     except StateLost as error:  # everything else is intact, and the error says what to do
         logger.critical("cannot start: %s", error)

@@ -1,0 +1,74 @@
+"""The node's event loop: uvloop, with DNS lookups that do not delay each other or the node's exit.
+
+uvloop runs two lookups at a time and cannot cancel them. Retries for a name that times out would fill its
+queue, and a lookup that takes longer than a connection attempt would never be used.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+from concurrent.futures import Future
+from contextlib import suppress
+from ssl import SSLError
+from typing import Any
+
+import uvloop
+
+
+class EventLoop(uvloop.Loop):
+    """Each lookup has a daemon thread. If its caller gives up, the next equal call gets its result."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lookups: dict[tuple[object, ...], Future[Any]] = {}
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: int) -> Any:
+        """See asyncio."""
+        with suppress(socket.gaierror):  # an IP address needs no thread
+            numeric = options | {"flags": options.get("flags", 0) | socket.AI_NUMERICHOST}
+            return socket.getaddrinfo(host, port, **numeric)
+        key = (host, port, *options.items())
+        if key not in self._lookups:
+            self._lookups[key] = _start_lookup(host, port, options)
+        lookup = self._lookups[key]
+        try:
+            return await asyncio.wrap_future(lookup)
+        finally:
+            if lookup.done():
+                self._lookups.pop(key, None)
+
+    async def create_connection(
+        self, protocol_factory: Any, host: Any = None, port: Any = None, **options: Any
+    ) -> Any:
+        """See asyncio. With TLS, the caller must pass `server_hostname`."""
+        connect = super().create_connection
+        if host is None:
+            return await connect(protocol_factory, **options)
+        *others, last = (each[4][0] for each in await self.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+        for address in others:
+            try:
+                return await connect(protocol_factory, address, port, **options)
+            except SSLError:
+                raise
+            except OSError:
+                continue
+        return await connect(protocol_factory, last, port, **options)
+
+
+def _start_lookup(host: Any, port: Any, options: dict[str, int]) -> Future[Any]:
+    lookup: Future[Any] = Future()
+    lookup.set_running_or_notify_cancel()  # a caller that is cancelled cannot cancel it now
+
+    def run() -> None:
+        try:
+            lookup.set_result(socket.getaddrinfo(host, port, **options))
+        except OSError as error:
+            lookup.set_exception(error)
+
+    try:
+        threading.Thread(target=run, name="dns-lookup", daemon=True).start()
+    except RuntimeError as error:  # at the limit of threads: callers retry after an OSError
+        raise OSError(str(error)) from error
+    return lookup
