@@ -167,6 +167,7 @@ class GrpcStream(ProduceStream):
         self._address = address
         self._dialled = dialled
         self._accepted = False
+        self._has_written = False
 
     async def accepted(self) -> bool:
         """See ResponseStream."""
@@ -201,8 +202,13 @@ class GrpcStream(ProduceStream):
 
     async def write(self, request: bytes) -> bool:
         """See ProduceStream."""
+        writing = self._call.write(request)
+        if not self._has_written:  # gRPC never ends a write whose stream is cancelled while it connects
+            self._has_written = True
+            writing = asyncio.ensure_future(writing)
+            self._call.add_done_callback(lambda _: writing.cancel())
         try:
-            await self._call.write(request)
+            await writing
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
             return False
         except asyncio.CancelledError:
