@@ -13,7 +13,7 @@ import pytest
 from quorumlog.client.base import errors
 from quorumlog.local.addresses import free_ports
 from tests.client.conftest import addresses
-from tests.support.fake_node import FakeCluster
+from tests.support.fake_node import PINGS, FakeCluster
 from tests.support.flavours import Connect
 from tests.support.waiting import UNIT_S
 
@@ -78,7 +78,7 @@ async def test_a_leader_that_comes_in_time_is_enough(both: Both) -> None:
 
 async def test_a_server_that_is_no_node_is_reported_at_once_and_skipped(both: Both) -> None:
     connect, cluster = both
-    alien = grpc.aio.server()
+    alien = grpc.aio.server(options=PINGS)
     address = f"127.0.0.1:{alien.add_insecure_port('127.0.0.1:0')}"
     await alien.start()
     try:

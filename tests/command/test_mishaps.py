@@ -25,7 +25,7 @@ from quorumlog.command.terminal.output import print_json, print_table
 from quorumlog.command.terminal.wording import hint_of, message_of
 from quorumlog.local.addresses import free_ports
 from tests.command.test_main import COMMAND, read_terminal, run
-from tests.support.fake_node import FakeCluster
+from tests.support.fake_node import PINGS, FakeCluster
 
 
 @pytest.mark.integration
@@ -151,7 +151,7 @@ async def test_health_prints_json_even_without_a_node() -> None:
 
 @pytest.mark.integration
 async def test_health_reports_an_unknown_service() -> None:
-    server = grpc.aio.server()
+    server = grpc.aio.server(options=PINGS)
     servicer = health.aio.HealthServicer()
     health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
     port = server.add_insecure_port("127.0.0.1:0")

@@ -10,7 +10,7 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from quorumlog.local.addresses import free_ports
 from tests.command.test_main import run, start
-from tests.support.fake_node import FakeCluster
+from tests.support.fake_node import PINGS, FakeCluster
 from tests.support.waiting import UNIT_S
 
 
@@ -61,7 +61,7 @@ async def test_health_waits_for_a_node_that_starts(cluster: FakeCluster) -> None
     waiting = await start(None, "health", "-s", address, "--wait", "60")
     servicer = health.aio.HealthServicer()
     await servicer.set("", health_pb2.HealthCheckResponse.NOT_SERVING)
-    server = grpc.aio.server()
+    server = grpc.aio.server(options=PINGS)
     health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
     server.add_insecure_port(address)
     await server.start()

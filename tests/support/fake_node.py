@@ -32,6 +32,9 @@ from tests.support.tokens import raft_index_of, token_of
 REMEMBERED = 5  # batches of each producer and partition, as the state machine does
 TIME_MS = 1_700_000_000_000
 
+# As a real node: by default gRPC disconnects a client that pings every second, and prints that on its stderr.
+PINGS = (("grpc.http2.min_ping_interval_without_data_ms", 500), ("grpc.keepalive_permit_without_calls", 1))
+
 
 class Fault(enum.Enum):
     """What becomes of a produce request."""
@@ -245,7 +248,7 @@ class FakeNode:
         """Serve, at the same port as before if it had one."""
         # Without it two servers may share a port, and a stopped one would swallow connections.
         self._server = grpc.aio.server(
-            options=[("grpc.so_reuseport", 0), *_SIZES], interceptors=[_Sleep(self)]
+            options=[*PINGS, ("grpc.so_reuseport", 0), *_SIZES], interceptors=[_Sleep(self)]
         )
         service_pb2_grpc.add_LogServicer_to_server(_Log(self), self._server)
         service_pb2_grpc.add_TopicsServicer_to_server(_Topics(self), self._server)
