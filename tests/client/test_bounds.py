@@ -107,3 +107,8 @@ async def test_an_expression_with_too_many_matches_names_the_remedy(log):
     await asyncio.gather(*(log.create_topic(f"{number:03}" + "x" * 246) for number in range(270)))
     with pytest.raises(InvalidRequest, match="270 topics match"):
         await log.consumer(re.compile("[0-9]+x+"), group="many").start()
+
+
+async def test_a_session_timeout_past_the_limit_is_refused_by_its_name(log):
+    with pytest.raises(InvalidRequest, match=r"session_timeout_ms: .* to 600000"):
+        log.consumer("one", group="slow", session_timeout_ms=600_001)

@@ -37,7 +37,7 @@ CONSUMER_NAMES = {
 
 TOPIC_NAMES = {"cleanup_policy": "cleanup", "max_message_bytes": "max_record_bytes"}
 
-_MOST = {"max_fetch_bytes": UINT32_MAX}  # a field of the wire
+_MOST = {"max_fetch_bytes": UINT32_MAX, "session_timeout_ms": 600_000}  # what the nodes accept
 
 
 def with_given(

@@ -263,10 +263,11 @@ async def _print(
 async def _matching(client: AsyncClient, patterns: Sequence[str]) -> list[str]:
     """Return the topics whose whole names match a pattern. Raises UnknownOption if there are none."""
     from quorumlog.client.base.errors import UnknownOption
+    from quorumlog.client.consumer.group.expressions import Expressions
 
-    compiled = [_pattern(pattern) for pattern in patterns]
+    expressions = Expressions([re.compile(os.fsdecode(_pattern(each).pattern)) for each in patterns])
     names = [topic.name for topic in await client.list_topics()]
-    found = [name for name in names if any(each.fullmatch(name.encode()) for each in compiled)]
+    found = await expressions.matching(names)
     if not found:
         raise UnknownOption(
             f"--regex: no topic matches {' or '.join(patterns)}", hint="list the topics: quorumlog topic ls"
