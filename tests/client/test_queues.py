@@ -384,3 +384,16 @@ def test_without_asyncio(tmp_path: Path) -> None:
             queue.run(work)
         eventually(lambda: log.describe_group("mail").lag == 0, "all jobs are done")
         assert threads.isdisjoint({threading.get_ident()})
+
+
+async def test_a_worker_rejoins_after_its_dead_letter_topic_was_deleted(log: AsyncEmbeddedLog) -> None:
+    async with log.queue("jobs", dead_letters="dead", **IDLE) as queue:
+        await log.delete_topic("dead")
+        assert queue._membership is not None
+        queue._membership._stream.break_off()  # as in a leader change
+        await log.resume_group("mail")
+        done = 0
+        async for job in queue:
+            await job.ack()
+            done += 1
+    assert done >= 40

@@ -95,7 +95,13 @@ class MemberSession:
         self._join_request = join
         self._check_rights()
         caller = self._call.caller
-        settings = settings_of(join.settings, join.dead_letters, self._raft_group, caller)
+        try:
+            settings = settings_of(join.settings, join.dead_letters, self._raft_group, caller)
+        except Refusal as refusal:
+            is_new = self._raft_group.machine.groups.named(join.group) is None
+            if is_new or refusal.refused.reason is not Reason.UNKNOWN_TOPIC:
+                raise
+            settings = None  # only a new group takes them; a worker may outlive its dead-letter topic
         wanted = entry_pb2.CreateGroup(name=join.group, kind=join.kind, settings=settings)
         group = await group_named(self._raft_group, wanted, caller, _PROPOSAL_S)
         if group.kind != join.kind:
