@@ -9,6 +9,7 @@ from itertools import filterfalse
 from google.protobuf.message import Message
 
 from quorumlog.node.logs.audit import audit
+from quorumlog.node.machine.context import STAMP_BITS
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import Refused
@@ -35,6 +36,8 @@ def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
     if not number.isdecimal() or is_user_topic(machine.topics.named(topic)):
         caller.require(topic)
         return
+    if int(number) >> STAMP_BITS > machine.applied_index:
+        raise Refusal(Reason.NOT_CAUGHT_UP, f"topic {topic}: this node does not know its queue yet")
     group = machine.groups.find(int(number))
     if isinstance(group, Refused):  # the sender has to find the queue of that name again
         raise Refusal(Reason.UNKNOWN_TOPIC, f"topic {topic}: its queue was deleted", topic=topic)
