@@ -386,6 +386,7 @@ def test_without_asyncio(tmp_path: Path) -> None:
         assert threads.isdisjoint({threading.get_ident()})
 
 
+@pytest.mark.integration
 async def test_a_worker_rejoins_after_its_dead_letter_topic_was_deleted(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", dead_letters="dead", **IDLE) as queue:
         await log.delete_topic("dead")
