@@ -23,7 +23,7 @@ from quorumlog.node.config.data_directory import DirectoryCopied, DirectoryDamag
 from quorumlog.node.config.node_config import Config, ConfigError, add_flags, build, effective, gather
 from quorumlog.node.descriptor_limit import fit_descriptor_limit
 from quorumlog.node.logs.audit import write_audit_to
-from quorumlog.node.logs.output import write_log
+from quorumlog.node.logs.output import try_write, write_log
 from quorumlog.node.logs.request import record_with_ids
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.node import stop_requested
@@ -138,7 +138,7 @@ async def _serve(config: Config) -> None:
     if node.http_address:
         ready["http_address"] = node.http_address
     node.watch_loop()
-    print(json.dumps(ready), flush=True)
+    try_write(sys.stdout, f"{json.dumps(ready)}\n".encode())
     manager = ServiceManager(os.environ)
     manager.tell("READY=1", f"STATUS=serving clients at {node.client_address}")
     living = asyncio.ensure_future(manager.keep_alive())

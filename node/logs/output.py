@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import logging
 import math
+import os
 import re
+import select
 import sys
 import time
 from collections import deque
@@ -16,6 +19,7 @@ from typing import Final, Literal, TextIO
 FOLD_S: Final = 10.0
 FOLDED_MAX: Final = 1_000  # different messages that are remembered
 KEPT_LINES: Final = 1_000  # the last ones, for `quorumlog debug bundle`
+STALL_S: Final = 0.05  # how long a full stream may delay the node before lines are dropped
 
 _PLACEHOLDER: Final = re.compile(r"%[-#0-9.]*[a-z%]|'")
 _NAME_WORDS: Final = 8
@@ -27,12 +31,25 @@ recent: Final[deque[str]] = deque(maxlen=KEPT_LINES)
 
 def write_log(node_id: str, level: int, style: Format, stream: TextIO = sys.stderr) -> None:
     """Write the process's log to a stream from now on."""
-    handler = _Folding(stream)
+    handler = _Dropping(stream)
     handler.setFormatter(_Json(node_id) if style == "json" else _Text(node_id))
     handler.setLevel(level)
     root = logging.getLogger()
     root.setLevel(level)
     root.addHandler(handler)
+
+
+def try_write(stream: TextIO | None, data: bytes, timeout_s: float = STALL_S) -> int:
+    """Write until the stream is closed or stays full; return the number of bytes written.
+
+    A blocking write would stop the event loop, and O_NONBLOCK would affect other processes that share the
+    stream. A writable pipe accepts PIPE_BUF bytes without blocking.
+    """
+    written = 0
+    with contextlib.suppress(OSError):
+        while stream and written < len(data) and select.select([], [stream], [], timeout_s)[1]:
+            written += os.write(stream.fileno(), data[written : written + select.PIPE_BUF])
+    return written
 
 
 def event_time(record: logging.LogRecord) -> str:
@@ -127,5 +144,34 @@ class _Folding(logging.StreamHandler[TextIO]):
                 )
 
     def _write(self, record: logging.LogRecord) -> None:
-        recent.append(self.format(record))
-        super().emit(record)
+        line = self.format(record)
+        recent.append(line)
+        self._output(line + "\n")
+
+    def _output(self, line: str) -> None:
+        self.stream.write(line)
+        self.flush()
+
+
+class _Dropping(_Folding):
+    """Drops and counts lines while the stream is full or closed."""
+
+    def __init__(self, stream: TextIO) -> None:
+        super().__init__(stream)
+        self._dropped = 0
+        self._is_mid_line = False
+
+    def _output(self, line: str) -> None:
+        if self._dropped:
+            message = "dropped %d log lines: stderr was full or closed"
+            notice = logging.LogRecord(__name__, logging.WARNING, "", 0, message, (self._dropped,), None)
+            if self._send("\n" * self._is_mid_line + self.format(notice) + "\n", 0):
+                self._dropped = 0
+        if self._dropped or not self._send(line, STALL_S):
+            self._dropped += 1
+
+    def _send(self, text: str, timeout_s: float) -> bool:
+        data = text.encode(errors="backslashreplace")
+        if written := try_write(self.stream, data, timeout_s):
+            self._is_mid_line = not data.endswith(b"\n", 0, written)
+        return written == len(data)

@@ -6,12 +6,20 @@ import ast
 import io
 import json
 import logging
+import os
 import re
+import select
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
+from quorumlog.client import Client
+from quorumlog.local.addresses import free_addresses
+from quorumlog.local.process import NodeProcess
 from quorumlog.node.logs import output
+from quorumlog.proto.child import python_child
 
 
 def record(message: str, *args: object, **extra: object) -> logging.LogRecord:
@@ -83,3 +91,58 @@ def test_each_kind_of_event_has_a_name_of_its_own() -> None:
                     words = re.findall(r"[a-z]{2,}", template.value)
                     assert templates.setdefault(name, words) == words, where
     assert len(templates) > 50
+
+
+_LOGS_TO_A_STUCK_PIPE = """
+import logging, sys
+from quorumlog.node.logs.output import write_log
+write_log("n1", logging.INFO, "text")
+for number in range(200):
+    logging.warning("%d %s", number, "x" * 10_000)
+print("logged", flush=True)
+sys.stdin.readline()
+logging.warning("last line")
+"""
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("reader", ["resumes", "closes"])
+def test_a_stuck_log_collector_does_not_block_the_process(reader: str) -> None:
+    pipe = subprocess.PIPE
+    command = [sys.executable, "-c", _LOGS_TO_A_STUCK_PIPE]
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0) as child:
+        assert child.stdout is not None
+        assert child.stderr is not None
+        try:
+            assert select.select([child.stdout], [], [], 30)[0], "logging blocks"
+            before = child.stderr.read(4 << 20)
+            if reader == "closes":
+                child.stderr.close()
+            after = child.communicate(b"\n", timeout=30)[1]
+        finally:
+            child.kill()
+    assert child.returncode == 0
+    if reader == "resumes":
+        *_, notice, last = (before + after).decode().splitlines()
+        dropped = 200 - before.count(b"x" * 10_000 + b"\n")
+        assert re.fullmatch(rf"\S+ \S+ WARNING n1 \S+ dropped {dropped} log lines: .*", notice)
+        assert last.endswith("last line")
+
+
+@pytest.mark.integration
+def test_a_node_starts_and_stops_while_its_output_is_full(tmp_path: Path) -> None:
+    node = NodeProcess("n1", tmp_path, free_addresses(1)[0])
+    node.configure({"cluster": "c", "peers": [f"n1={node.peer_address}"]})
+    child = python_child("quorumlog.node", "--config", str(node.config))
+    reading, writing = os.pipe()
+    with open(reading, "rb"), open(writing, "wb", buffering=0) as pipe:
+        while select.select([], [pipe], [], 0)[1]:
+            pipe.write(bytes(select.PIPE_BUF))
+        with subprocess.Popen(child.command, env=child.environment, stdout=pipe, stderr=pipe) as process:
+            try:
+                with Client(node.client_address, connect_timeout_ms=30_000) as client:
+                    client.create_topic("orders")
+                process.terminate()
+                assert process.wait(30) == 0
+            finally:
+                process.kill()
