@@ -10,6 +10,7 @@ import quorumlog
 from quorumlog.client import AsyncClient, InvalidName, InvalidRequest, RecordTooLarge, UnknownPartition
 from quorumlog.client.consumer.group import expressions
 from quorumlog.client.consumer.group.expressions import Expressions
+from quorumlog.node.service.group import session
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.text import FILE_BYTES_MAX, read_path
 from tests.client.conftest import addresses
@@ -112,3 +113,16 @@ async def test_an_expression_with_too_many_matches_names_the_remedy(log):
 async def test_a_session_timeout_past_the_limit_is_refused_by_its_name(log):
     with pytest.raises(InvalidRequest, match=r"session_timeout_ms: .* to 600000"):
         log.consumer("one", group="slow", session_timeout_ms=600_001)
+
+
+@pytest.mark.integration
+async def test_a_consumer_of_many_partitions_commits_all_of_them_when_it_leaves(log, monkeypatch):
+    monkeypatch.setattr(session, "_LEAVE_OFFSETS", 3)
+    await log.create_topic("many", 10)
+    async with log.producer() as producer:
+        for partition in range(10):
+            await producer.send("many", b"v", partition=partition)
+    async with log.consumer("many", group="all", commit_interval_ms=600_000) as consumer:
+        for _ in range(10):
+            await consumer.getone()
+    assert (await log.describe_group("all")).offsets == {("many", number): 1 for number in range(10)}

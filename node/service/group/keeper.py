@@ -8,7 +8,7 @@ import logging
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from quorumlog.node.coordinator.coordinator import Coordinator
+from quorumlog.node.coordinator.coordinator import MOVES_MAX, Coordinator
 from quorumlog.node.coordinator.expiry import expired, unused_names
 from quorumlog.node.coordinator.lease_clock import LeaseClock
 from quorumlog.node.coordinator.readers import Readers
@@ -31,6 +31,7 @@ logger = logging.getLogger(__name__)
 
 _PROPOSAL_S: Final = 5.0
 _CONFIRM_S: Final = 5.0
+_STEP_PAUSE_S: Final = 0.05  # between the steps of a large assignment: no write waits for two of them
 _LOOK_S_MAX: Final = 0.5  # the lease clock takes no longer steps than a second
 _EXPIRY_S: Final = 60.0
 
@@ -222,6 +223,8 @@ class GroupKeeper:
                 await asyncio.sleep(0)
             else:
                 await run_alone(self._raft_group, operation, _PROPOSAL_S)
+                if sum(len(each.partitions) for each in operation.assign_partitions.topics) >= MOVES_MAX:
+                    await asyncio.sleep(_STEP_PAUSE_S)
         except Refusal as refusal:  # the group has changed since, or the state has no room
             logger.debug("group %d: %s", group_id, refusal)
             if refusal.refused.reason is Reason.BAD_REQUEST:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
 from quorumlog.node.machine.group.group import Group
@@ -30,6 +31,7 @@ from quorumlog.proto.reason import Reason
 
 _PROPOSAL_S: Final = 10.0
 _HEARTBEATS: Final = 3  # within a lease; without an answer for half of it, a member tries another way
+_LEAVE_OFFSETS: Final = 1_024  # in one entry: applying more would delay other clients
 _ANSWERS_MAX: Final = 100  # that wait to be written
 
 pb = service_pb2
@@ -208,8 +210,14 @@ class MemberSession:
                 await self._written.wait(self._written.count)
 
     async def _leave(self, leave: service_pb2.MemberLeave) -> None:
-        """Commit, and end the membership, in one entry: what was done is not done again."""
+        """Commit, and then end the membership: what was done is not done again."""
         self._has_left = True
+        while len(leave.offsets) > _LEAVE_OFFSETS:
+            part = pb.MemberLeave(offsets=leave.offsets[-_LEAVE_OFFSETS:], keep=leave.keep)
+            del leave.offsets[-_LEAVE_OFFSETS:]
+            with suppress(Refusal):
+                for operation in self._holdings.leaving(part):
+                    await run_together(self._raft_group, [operation], _PROPOSAL_S, self._call.owner)
         operations = list(self._holdings.leaving(leave))
         if not leave.keep:
             leaving = entry_pb2.LeaveGroup(
