@@ -145,7 +145,7 @@ async def test_a_reader_of_the_leader_asks_the_next_one(cluster: FakeCluster) ->
 
 @pytest.mark.integration
 async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> None:
-    """Thousands of streams that begin at once are all late, and would be asked for again, at each node."""
+    """Thousands of requests that begin at once are all late, and would be asked for again, at each node."""
     cluster.create("many", partitions=200)
     async with AsyncClient(addresses(cluster), attempt_timeout_ms=3000) as client:
         async with client.producer() as producer:
@@ -157,9 +157,9 @@ async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> 
                 node.arrived.clear()
             began = [node.arrived for node in cluster.nodes.values()]
             async with asyncio.timeout(20 * UNIT_S):
-                while min(each.count("Consume") for each in began) < 32:  # noqa: ASYNC110 - no event says it
+                while min(each.count("Fetch") for each in began) < 2:  # noqa: ASYNC110 - no event says it
                     await asyncio.sleep(0.01)
-            assert max(each.count("Consume") for each in began) == 32
+            assert max(each.count("Fetch") + each.count("Consume") for each in began) == 2
             for node in cluster.nodes.values():
                 node.asleep = False
             read: set[int] = set()
