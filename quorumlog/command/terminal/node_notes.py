@@ -22,8 +22,9 @@ def role_of(status: ClusterStatus, node: NodeStatus) -> str:
 
 
 def is_from_outside(status: ClusterStatus) -> bool:
-    """Return whether only removed or not yet added nodes have answered. They know no leader."""
-    return all("not a member" in node.not_voting for node in status.nodes if node.reachable)
+    """Return whether only removed, refused or not yet added nodes have answered. They know no leader."""
+    reasons = [node.not_voting for node in status.nodes if node.reachable]
+    return all("not a member" in each or "the others refuse it" in each for each in reasons)
 
 
 def address_mismatch(status: ClusterStatus, node: NodeStatus) -> tuple[str, str] | None:
