@@ -87,6 +87,8 @@ def topic_name(value: object) -> str:
 
     Raises WrongType, InvalidName.
     """
+    if type(value) is str and len(value) <= _TOPIC_LENGTH_SENT and value.isascii():
+        return value  # this runs for every record
     if isinstance(value, str) and len(value) > _TOPIC_LENGTH_SENT:
         raise InvalidName(f"topic: expected at most 249 characters, got {len(value)}")
     return text("topic", value)
