@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -294,6 +295,18 @@ async def test_a_client_goes_over_it_with_tls(guarded: LocalNode, authority: Tes
                 await producer.send("orders", b"1")
 
 
+async def is_closed_soon(descriptor, status):
+    """Look at the socket itself: uvloop does not tell the protocol if the dial is cancelled very early."""
+    for _ in range(1000):
+        try:
+            if not os.path.samestat(os.fstat(descriptor), status):
+                return True
+        except OSError:
+            return True
+        await asyncio.sleep(0.01)
+    return False
+
+
 async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded, authority, monkeypatch):
     """uvloop answers a cancelled dial with a TLS shutdown, which outlasts the loop of a short command."""
     greeted, greet = [], ClientConnection.greet
@@ -303,7 +316,8 @@ async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded
         def cancel_the_dial(connection, hello):
             node_loop.call_soon_threadsafe(may_answer.wait, 20)  # a TLS shutdown gets no answer meanwhile
             greet(connection, hello)
-            greeted.append(connection)
+            descriptor = connection.transport.get_extra_info("socket").fileno()
+            greeted.append((descriptor, os.fstat(descriptor)))
             client._connection._link._dialling[connection.address].cancel()
 
         monkeypatch.setattr(ClientConnection, "greet", cancel_the_dial)
@@ -311,7 +325,7 @@ async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded
         await client.connect()
         listing = asyncio.create_task(client.list_topics())
         await until(lambda: bool(greeted))
-        ended, _ = await asyncio.wait([greeted[0].ended], timeout=10)
+        ended = await is_closed_soon(*greeted[0])
         may_answer.set()
         await asyncio.wait([listing])
         await client.close()
