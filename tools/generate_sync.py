@@ -28,9 +28,9 @@ TWINS = {
     "Job": ("AsyncJob", CLIENT / "queue" / "job.py"),
     "Queue": ("AsyncQueue", CLIENT / "queue" / "queue.py"),
     "Table": ("AsyncTable", CLIENT / "table" / "table.py"),
-    "GroupAdmin": ("AsyncGroupAdmin", CLIENT / "group_admin.py"),
-    "TopicAdmin": ("AsyncTopicAdmin", CLIENT / "topic_admin.py"),
-    "Admin": ("AsyncAdmin", CLIENT / "admin.py"),
+    "GroupAdmin": ("AsyncGroupAdmin", CLIENT / "admin" / "groups.py"),
+    "TopicAdmin": ("AsyncTopicAdmin", CLIENT / "admin" / "topics.py"),
+    "Admin": ("AsyncAdmin", CLIENT / "admin" / "cluster.py"),
     "Client": ("AsyncClient", CLIENT / "aio.py"),
 }
 # The differences in signatures and docstrings.

@@ -18,7 +18,6 @@
     checker.py           reads one from end to end
     restorer.py          makes the data directory of a node
     topic_restorer.py    writes one topic into a running cluster
-    copying/             copies a topic from one running cluster to another
     fork.py              a private copy, to look into a backup
     __main__.py          the process behind `quorumlog backup` and `quorumlog restore`: their command imports
                          no server

@@ -32,6 +32,26 @@ from typing import TYPE_CHECKING
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 if TYPE_CHECKING:
+    from quorumlog.client.admin.comparing import Comparison, SegmentComparison, SegmentSum
+    from quorumlog.client.admin.describe import (
+        ClusterStatus,
+        Member,
+        NamedProducer,
+        NodeStatus,
+        Partition,
+        PeerStatus,
+        Quota,
+        StopCheck,
+        Topic,
+    )
+    from quorumlog.client.admin.describe_groups import (
+        Group,
+        GroupEvent,
+        GroupMember,
+        GroupPartition,
+        GroupSummary,
+        QueueSettings,
+    )
     from quorumlog.client.aio import AsyncClient
     from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
     from quorumlog.client.base.errors import (
@@ -99,30 +119,10 @@ if TYPE_CHECKING:
     from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
     from quorumlog.client.base.records import Record, RecordBatch
     from quorumlog.client.base.topic_partition import TopicPartition
-    from quorumlog.client.comparing import Comparison, SegmentComparison, SegmentSum
     from quorumlog.client.connection.tls import Tls
     from quorumlog.client.consumer.consumer import AsyncConsumer
     from quorumlog.client.consumer.options import Consistency, End
     from quorumlog.client.consumer.starts import Start
-    from quorumlog.client.describe import (
-        ClusterStatus,
-        Member,
-        NamedProducer,
-        NodeStatus,
-        Partition,
-        PeerStatus,
-        Quota,
-        StopCheck,
-        Topic,
-    )
-    from quorumlog.client.groups import (
-        Group,
-        GroupEvent,
-        GroupMember,
-        GroupPartition,
-        GroupSummary,
-        QueueSettings,
-    )
     from quorumlog.client.models import ModelDeserializer, ModelSerializer
     from quorumlog.client.offset_stores import AsyncpgOffsets, SqlOffsets
     from quorumlog.client.producer.deliveries import BatchDelivery, Delivery
@@ -162,14 +162,14 @@ if TYPE_CHECKING:
     PendingRecords = BatchDelivery
 _HOMES = {
     "aio": ("AsyncClient",),
-    "comparing": ("Comparison", "SegmentComparison", "SegmentSum"),
+    "admin.comparing": ("Comparison", "SegmentComparison", "SegmentSum"),
     "base.metadata": ("BatchMetadata", "RecordMetadata", "Token"),
     "consumer.consumer": ("AsyncConsumer",),
     "consumer.options": ("Consistency", "End"),
     "offset_stores": ("AsyncpgOffsets", "SqlOffsets"),
     "producer.deliveries": ("BatchDelivery", "Delivery"),
     "base.access": ("AccessCheck", "Grant", "Rights", "User"),
-    "describe": (
+    "admin.describe": (
         "ClusterStatus",
         "Member",
         "NamedProducer",
@@ -181,7 +181,14 @@ _HOMES = {
         "Topic",
     ),
     "producer.producer": ("AsyncProducer",),
-    "groups": ("Group", "GroupEvent", "GroupMember", "GroupPartition", "GroupSummary", "QueueSettings"),
+    "admin.describe_groups": (
+        "Group",
+        "GroupEvent",
+        "GroupMember",
+        "GroupPartition",
+        "GroupSummary",
+        "QueueSettings",
+    ),
     "queue.job": ("AsyncJob",),
     "queue.queue": ("AsyncQueue",),
     "queue.view": ("QueuedRecord",),

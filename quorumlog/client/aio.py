@@ -9,7 +9,7 @@ from functools import cached_property, partial
 from types import TracebackType
 from typing import Any
 
-from quorumlog.client.admin import AsyncAdmin
+from quorumlog.client.admin.cluster import AsyncAdmin
 from quorumlog.client.base import arguments, forking
 from quorumlog.client.base.options import CLIENT_NAMES, CONSUMER_NAMES, PRODUCER_NAMES, with_given
 from quorumlog.client.base.records import K, V

@@ -17,6 +17,25 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from types import TracebackType
 from typing import Any, Generic, Literal
 
+from quorumlog.client.admin.comparing import Comparison, SegmentSum
+from quorumlog.client.admin.describe import (
+    ClusterStatus,
+    Diagnosis,
+    Member,
+    NamedProducer,
+    PartitionMeasure,
+    Quota,
+    Setting,
+    StopCheck,
+    SyncPolicy,
+    Topic,
+)
+from quorumlog.client.admin.describe_groups import (
+    Assignor,
+    Group,
+    GroupSummary,
+)
+from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
 from quorumlog.client.base.arguments import (
@@ -32,7 +51,6 @@ from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition
 from quorumlog.client.closing import conclude_consumers
-from quorumlog.client.comparing import Comparison, SegmentSum
 from quorumlog.client.connection.endpoints import Route
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.consumer.consumer import WAIT_MS, AsyncConsumer, count_of
@@ -45,23 +63,6 @@ from quorumlog.client.consumer.starts import (
     Moment,
     Start,
 )
-from quorumlog.client.describe import (
-    ClusterStatus,
-    Diagnosis,
-    Member,
-    NamedProducer,
-    PartitionMeasure,
-    Quota,
-    Setting,
-    StopCheck,
-    SyncPolicy,
-    Topic,
-)
-from quorumlog.client.groups import (
-    Assignor,
-    Group,
-    GroupSummary,
-)
 from quorumlog.client.producer.deliveries import BatchDelivery, Delivery, OnDelivery
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.client.producer.partitioner import Partitioner
@@ -71,7 +72,6 @@ from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.queue.view import QueuedRecord, QueuePart
 from quorumlog.client.table.entry import TableEntry
 from quorumlog.client.table.table import AsyncTable
-from quorumlog.client.topic_limits import Cleanup
 from quorumlog.client.transaction.commit import TransactionResult
 from quorumlog.client.transaction.handling import Handler
 from quorumlog.client.transaction.outbox import DELIVERY_TIMEOUT_MS, AsyncOutbox

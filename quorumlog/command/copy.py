@@ -15,8 +15,8 @@ from quorumlog.command.shell.parser import OneOf, command
 from quorumlog.command.terminal.output import complain, counted, note, print_structured, say
 
 if TYPE_CHECKING:
-    from quorumlog.backup.copying.copier import Copier
     from quorumlog.client.aio import AsyncClient
+    from quorumlog.copying.copier import Copier
 
 _REQUEST_TIMEOUT_MS: Final = 120_000  # a long copy should outlast the restart of a cluster
 _PROGRESS_S: Final = 5.0
@@ -62,8 +62,8 @@ gaps. Run it again to copy new records, or after a kill: it loses none and repea
 async def copy(options: Options) -> int:
     import asyncio
 
-    from quorumlog.backup.copying.copier import Copier, CopyPlan
     from quorumlog.client.base.errors import UnknownOption
+    from quorumlog.copying.copier import Copier, CopyPlan
 
     if not options.source:
         raise UnknownOption("SOURCE: expected a profile or HOST:PORT")

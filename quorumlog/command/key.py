@@ -18,8 +18,8 @@ from quorumlog.proto.checksum import key_id_of
 from quorumlog.proto.protocol import KEY_BYTES, NO_KEY
 
 if TYPE_CHECKING:
+    from quorumlog.client.admin.describe import ClusterStatus
     from quorumlog.client.aio import AsyncClient
-    from quorumlog.client.describe import ClusterStatus
 
 _LOOK_S = 0.5
 _FILE_BYTES_MAX = 1 << 20  # more than a node reads

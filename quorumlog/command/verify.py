@@ -18,7 +18,7 @@ from quorumlog.command.terminal.output import complain, counted, print_structure
 from quorumlog.proto.child import python_child
 
 if TYPE_CHECKING:
-    from quorumlog.client.comparing import Comparison
+    from quorumlog.client.admin.comparing import Comparison
 
 
 _MAX_RATE = 1e9  # MB/s; in bytes it still fits 64 bits

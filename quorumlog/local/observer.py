@@ -8,9 +8,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
+from quorumlog.client.admin.describe import NodeStatus
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.describe import NodeStatus
 from quorumlog.local.cluster import ProcessCluster
 from quorumlog.local.process import NodeProcess
 

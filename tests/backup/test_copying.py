@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 import quorumlog
-from quorumlog.backup.copying import copier, step
-from quorumlog.backup.copying.copier import Copier, CopyPlan
-from quorumlog.backup.copying.ledger import CopyRefused
+from quorumlog.copying import copier, step
+from quorumlog.copying.copier import Copier, CopyPlan
+from quorumlog.copying.ledger import CopyRefused
 from quorumlog.embedded.log import AsyncEmbeddedLog as Log
 from quorumlog.proto import service_pb2
 

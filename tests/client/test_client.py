@@ -14,8 +14,8 @@ import pytest
 
 import quorumlog.client
 from quorumlog.client import AsyncClient
+from quorumlog.client.admin.describe import StopCheck
 from quorumlog.client.base import errors
-from quorumlog.client.describe import StopCheck
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto import service_pb2
 from tests.support.fake_node import FakeCluster, Refused

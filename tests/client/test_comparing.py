@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorumlog.client.comparing import SegmentSum, compare, comparison
+from quorumlog.client.admin.comparing import SegmentSum, compare, comparison
 
 
 def whole(base: int, crc: int = 1) -> SegmentSum:

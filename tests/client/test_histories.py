@@ -7,10 +7,10 @@ from contextlib import closing
 import pytest
 
 import quorumlog
-from quorumlog.backup.copying.copier import Copier, CopyPlan
-from quorumlog.backup.copying.ledger import CopyRefused
 from quorumlog.client import SqlOffsets, WrongCluster
 from quorumlog.client.table.file_store import FileStore
+from quorumlog.copying.copier import Copier, CopyPlan
+from quorumlog.copying.ledger import CopyRefused
 
 pytestmark = pytest.mark.integration
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorumlog.client.describe import ClusterStatus, Member, NodeStatus, PeerStatus
+from quorumlog.client.admin.describe import ClusterStatus, Member, NodeStatus, PeerStatus
 from quorumlog.command.doctor.checkup import (
     ALARMS,
     Check,

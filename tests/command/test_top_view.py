@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from rich.console import Console
 
-from quorumlog.client.describe import Member, NodeStatus, Partition, PeerStatus, Topic
+from quorumlog.client.admin.describe import Member, NodeStatus, Partition, PeerStatus, Topic
 from quorumlog.command.top.screen import screen, time_of
 from quorumlog.command.top.view import EVENTS_KEPT, Look, View, advance, duration
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from google.protobuf.message import Message
 
-from quorumlog.client.admin import AsyncAdmin
+from quorumlog.client.admin.cluster import AsyncAdmin
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError

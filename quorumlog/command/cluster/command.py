@@ -33,7 +33,7 @@ from quorumlog.command.terminal.output import Styled, lasting, note, print_struc
 from quorumlog.command.top.command import top
 
 if TYPE_CHECKING:
-    from quorumlog.client.describe import ClusterStatus, NodeStatus
+    from quorumlog.client.admin.describe import ClusterStatus, NodeStatus
 
 # They fit 80 columns, with a long host name and a billion entries; -o wide shows the rest.
 _TITLES = ("NODE", "ROLE", "ADDRESS", "TERM", "COMMIT", "LAG", "SIZE", "UPTIME")

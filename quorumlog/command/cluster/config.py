@@ -18,7 +18,7 @@ NOT_SET = "not set"
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorumlog.client.describe import Setting
+    from quorumlog.client.admin.describe import Setting
 
 
 @command(

@@ -26,8 +26,8 @@ from quorumlog.command.terminal.output import (
 )
 
 if TYPE_CHECKING:
+    from quorumlog.client.admin.describe import ClusterStatus, Member
     from quorumlog.client.aio import AsyncClient
-    from quorumlog.client.describe import ClusterStatus, Member
 
 _TITLES = ("NODE", "KIND", "PEER ADDRESS", "STATE", "LAG")
 _WIDE_TITLES = (*_TITLES, "CLIENT ADDRESS", "TERM", "APPLIED", "VERSION", "UPTIME", "DATA DIRECTORY")

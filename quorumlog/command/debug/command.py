@@ -20,8 +20,8 @@ from quorumlog.command.shell.parser import Group, command
 from quorumlog.command.terminal.output import as_json, complain, note, say, sized
 
 if TYPE_CHECKING:
+    from quorumlog.client.admin.describe import NodeStatus
     from quorumlog.client.aio import AsyncClient
-    from quorumlog.client.describe import NodeStatus
 
 METRICS_BYTES: Final = 16 << 20
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-from quorumlog.client.describe import ClusterStatus, NodeStatus
+from quorumlog.client.admin.describe import ClusterStatus, NodeStatus
 from quorumlog.command.terminal.advice import advice_on
 from quorumlog.command.terminal.node_notes import ASK_A_MEMBER, address_mismatch, is_from_outside
 from quorumlog.command.terminal.output import counted, lasting, sized

@@ -7,12 +7,12 @@ import time
 from collections.abc import Iterable
 from importlib import metadata
 
+from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, cluster_status, node_status
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.connection.tls import Tls
-from quorumlog.client.describe import ClusterStatus, NodeStatus, cluster_status, node_status
 from quorumlog.client.grpc.link import GrpcLink
 from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, has_little_room
 from quorumlog.command.shell.node_http import get

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from quorumlog.client.describe import NodeStatus
+from quorumlog.client.admin.describe import NodeStatus
 from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION
 from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.confirmation import declined

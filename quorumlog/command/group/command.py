@@ -22,8 +22,8 @@ from quorumlog.command.shell.parser import Group, OneOf, command
 from quorumlog.command.terminal.output import counted, note, print_structured, print_table, say
 
 if TYPE_CHECKING:
-    from quorumlog.client.groups import Group as ConsumerGroup
-    from quorumlog.client.groups import GroupEvent, GroupPartition
+    from quorumlog.client.admin.describe_groups import Group as ConsumerGroup
+    from quorumlog.client.admin.describe_groups import GroupEvent, GroupPartition
 
 _QUEUE_OPTIONS = (
     "max_attempts",

@@ -16,7 +16,7 @@ from quorumlog.command.shell.parser import OneOf, command
 from quorumlog.command.terminal.output import counted, note, print_structured, print_table, say
 
 if TYPE_CHECKING:
-    from quorumlog.client.groups import Group
+    from quorumlog.client.admin.describe_groups import Group
     from quorumlog.client.queue.view import QueuedRecord
 
 _one = click.argument("group", metavar="GROUP", shell_complete=complete_groups)

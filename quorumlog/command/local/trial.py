@@ -21,10 +21,10 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
+from quorumlog.client.admin.describe import NodeStatus
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import ConnectionFailed, QuorumlogError, TopicExists
 from quorumlog.client.base.metadata import BatchMetadata
-from quorumlog.client.describe import NodeStatus
 from quorumlog.client.producer.deliveries import BatchDelivery
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.command.local.input import Input, choose_input

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from quorumlog.client.describe import ClusterStatus, NodeStatus
+    from quorumlog.client.admin.describe import ClusterStatus, NodeStatus
 
 NO_ANSWER = "no answer"
 ASK_A_MEMBER = "only nodes that are not members have answered: name a member in --servers"

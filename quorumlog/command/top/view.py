@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
-from quorumlog.client.describe import ClusterStatus, NodeStatus, Topic
+from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, Topic
 from quorumlog.command.terminal.node_notes import notes_on, role_of
 
 EVENTS_KEPT = 200

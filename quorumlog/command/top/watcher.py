@@ -13,10 +13,10 @@ from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
 
+from quorumlog.client.admin.describe import NodeStatus, Topic, node_status, topic_description
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.endpoints import MAX_ENDPOINTS, Target
 from quorumlog.client.connection.link import Link
-from quorumlog.client.describe import NodeStatus, Topic, node_status, topic_description
 from quorumlog.client.producer.core import POLICY_NAMES
 from quorumlog.command.top.view import Look
 from quorumlog.proto import service_pb2

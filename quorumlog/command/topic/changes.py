@@ -20,8 +20,8 @@ from quorumlog.command.terminal.output import complain, counted, lasting, note, 
 from quorumlog.command.terminal.times import local, readable
 
 if TYPE_CHECKING:
+    from quorumlog.client.admin.describe import Topic
     from quorumlog.client.aio import AsyncClient
-    from quorumlog.client.describe import Topic
     from quorumlog.command.shell.offset_range import Bound
 
 # 20250131, 20250131120000, and seconds or milliseconds since 1970 for the years 2011 to 2033.
@@ -61,8 +61,8 @@ def config_of(given: Sequence[str]) -> dict[str, Any]:
 
 async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> None:
     """Refuse a limit above that of the nodes, which would stay in force. Raises UnknownOption."""
+    from quorumlog.client.admin.topic_limits import TopicLimits
     from quorumlog.client.base.errors import PermissionDenied, UnknownOption
-    from quorumlog.client.topic_limits import TopicLimits
 
     wanted = TopicLimits().with_config(config).to_message().max_record_bytes
     try:

@@ -36,8 +36,8 @@ from quorumlog.command.topic.changes import (
 )
 
 if TYPE_CHECKING:
+    from quorumlog.client.admin.describe import PartitionMeasure, Topic
     from quorumlog.client.aio import AsyncClient
-    from quorumlog.client.describe import PartitionMeasure, Topic
 
 Measures: TypeAlias = "tuple[PartitionMeasure, ...]"
 
@@ -88,7 +88,7 @@ async def create(options: Options) -> int:
 
 
 def _warn_if_different(topic: Topic, partitions: int, config: dict[str, Any]) -> None:
-    from quorumlog.client.topic_limits import TopicLimits
+    from quorumlog.client.admin.topic_limits import TopicLimits
     from quorumlog.proto.entry_pb2 import CLEANUP_COMPACT, CLEANUP_DELETE
 
     reason = f"on {topic.name}: it exists with other settings"

@@ -13,11 +13,11 @@ import json
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from quorumlog.client.admin.describe import Topic
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base import records
 from quorumlog.client.base.errors import QuorumlogError, UnknownTopic
 from quorumlog.client.consumer.history import Mark
-from quorumlog.client.describe import Topic
 from quorumlog.proto.batch import Record
 
 POSITIONS: Final = 0

@@ -10,14 +10,8 @@ from typing import get_args
 
 from grpc_health.v1 import health_pb2
 
-from quorumlog.client.base import arguments, errors
-from quorumlog.client.base.access import AccessCheck, Grant, Rights, User, grants_of, roles_of, wire_rights
-from quorumlog.client.base.duration import duration_ms
-from quorumlog.client.comparing import Comparison, SegmentSum
-from quorumlog.client.connection.node_route import NodeRoute
-from quorumlog.client.connection.tls import check_user, password_bytes
-from quorumlog.client.consumer.options import Consistency
-from quorumlog.client.describe import (
+from quorumlog.client.admin.comparing import Comparison, SegmentSum
+from quorumlog.client.admin.describe import (
     ClusterStatus,
     Diagnosis,
     Member,
@@ -29,8 +23,14 @@ from quorumlog.client.describe import (
     cluster_status,
     members_of,
 )
-from quorumlog.client.replicas import compare_nodes, sum_segments
-from quorumlog.client.topic_admin import AsyncTopicAdmin
+from quorumlog.client.admin.replicas import compare_nodes, sum_segments
+from quorumlog.client.admin.topics import AsyncTopicAdmin
+from quorumlog.client.base import arguments, errors
+from quorumlog.client.base.access import AccessCheck, Grant, Rights, User, grants_of, roles_of, wire_rights
+from quorumlog.client.base.duration import duration_ms
+from quorumlog.client.connection.node_route import NodeRoute
+from quorumlog.client.connection.tls import check_user, password_bytes
+from quorumlog.client.consumer.options import Consistency
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.login import scram
 from quorumlog.proto.login.authorization import new_token

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
+from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.base.causes import cause_of
 from quorumlog.client.producer.core import POLICY_NAMES
-from quorumlog.client.topic_limits import Cleanup
 from quorumlog.proto import entry_pb2, service_pb2
 
 SyncPolicy: TypeAlias = Literal["always", "interval", "os"]

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any
 
+from quorumlog.client.admin.comparing import Comparison, SegmentSum, comparison
+from quorumlog.client.admin.describe import NodeStatus
 from quorumlog.client.base import arguments, errors
-from quorumlog.client.comparing import Comparison, SegmentSum, comparison
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ResponseStream
-from quorumlog.client.describe import NodeStatus
 from quorumlog.proto import service_pb2
 
 

@@ -8,17 +8,17 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from quorumlog.backup.copying.ledger import OTHER_NAME, CopyRefused, Ledger, Position
-from quorumlog.backup.copying.step import Step
+from quorumlog.client.admin.describe import Topic
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import GuardFailed, OffsetOutOfRange, Timeout, UnknownGroup
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.history import diverged
-from quorumlog.client.describe import Topic
 from quorumlog.client.producer.core import CODECS
 from quorumlog.client.transaction.transactor import Conditions, Transactor
+from quorumlog.copying.ledger import OTHER_NAME, CopyRefused, Ledger, Position
+from quorumlog.copying.step import Step
 from quorumlog.proto import entry_pb2, service_pb2
 
 LOOK_S: Final = 5.0  # between two looks for new partitions of the source

@@ -5,13 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal
 
-from quorumlog.client.base import arguments, errors
-from quorumlog.client.base.surface import Surface
-from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
-from quorumlog.client.connection.connection import Connection
-from quorumlog.client.consumer.options import Consistency, consistency_of
-from quorumlog.client.consumer.starts import Start
-from quorumlog.client.groups import (
+from quorumlog.client.admin.describe_groups import (
     Assignor,
     Group,
     GroupKind,
@@ -22,6 +16,12 @@ from quorumlog.client.groups import (
     offsets_at,
     wire_offsets,
 )
+from quorumlog.client.base import arguments, errors
+from quorumlog.client.base.surface import Surface
+from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
+from quorumlog.client.connection.connection import Connection
+from quorumlog.client.consumer.options import Consistency, consistency_of
+from quorumlog.client.consumer.starts import Start
 from quorumlog.client.queue.view import QueuedRecord, QueuePart, QueueView
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import FOR_EVER_MS

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from quorumlog.backup.copying.ledger import GAPS, POSITIONS, Ledger, Position
 from quorumlog.client.base.records import Record
 from quorumlog.client.transaction.content import Placed
+from quorumlog.copying.ledger import GAPS, POSITIONS, Ledger, Position
 from quorumlog.proto import batch, batch_pb2, service_pb2
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRANSACTION_BATCHES_MAX
 

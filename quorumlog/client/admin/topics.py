@@ -7,6 +7,9 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from quorumlog.client.admin.describe import PartitionMeasure, Topic, topic_description
+from quorumlog.client.admin.groups import AsyncGroupAdmin
+from quorumlog.client.admin.topic_limits import Cleanup, TopicLimits
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.duration import Duration
 from quorumlog.client.consumer.offsets import look_up_all
@@ -20,9 +23,6 @@ from quorumlog.client.consumer.starts import (
     parse_moment,
     parse_start,
 )
-from quorumlog.client.describe import PartitionMeasure, Topic, topic_description
-from quorumlog.client.group_admin import AsyncGroupAdmin
-from quorumlog.client.topic_limits import Cleanup, TopicLimits
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 
