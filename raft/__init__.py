@@ -26,7 +26,7 @@ How the parts fit
     consensus.py   the asyncio shell: loop, timer, threads, sockets; shell/ has its pieces
     replica.py     puts the parts together: `tick`, `receive` and the workers' callbacks, on one thread
     schedule.py    when a tick is due, and which parts it looks at
-    inbox.py       the table of messages; heartbeat.py, roster.py, handshake.py: work of several parts
+    inbox.py       the table of messages; roster.py, handshake.py: work of several parts
     upkeep/        work beside replication, most of it in the thread that seals
     replication/   how entries, votes and snapshots go from node to node; decisions without I/O
     site.py        the objects that every part shares

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Final, NoReturn
 
 from quorumlog.proto.birth_id import birth_id_of, may_be_same
-from quorumlog.raft.base.errors import EXIT_DAMAGED
-from quorumlog.raft.base.fatal import Fatal
+from quorumlog.raft.base.errors import EXIT_DAMAGED, Fatal
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.engine.state_search import WHY_NOT_VOTING
 from quorumlog.raft.site import Site

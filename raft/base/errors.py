@@ -18,6 +18,10 @@ A bug or a broken disk ends the process, with one of the exit codes below.
 
 from __future__ import annotations
 
+from typing import NoReturn
+
+from quorumlog.storage.errors import Damaged, SyncFailed
+
 EXIT_TOO_OLD = 1  # the log needs a newer version; the same code as when a node finds that at its start
 EXIT_BUG = 70  # an invariant does not hold (sysexits: EX_SOFTWARE)
 EXIT_DIRECTORY_GONE = 72  # the data directory was deleted or moved under the node (EX_OSFILE)
@@ -97,3 +101,22 @@ class DamagedHardState(RaftError):
 
 class Forgotten(DamagedHardState):
     """The directory knows less than it once confirmed to a peer: the node must not take part with it."""
+
+
+class Fatal(Exception):
+    """The node must stop at once."""
+
+    def __init__(self, exit_code: int, message: str) -> None:
+        super().__init__(message)
+        self.exit_code = exit_code
+
+
+def fail(error: BaseException) -> NoReturn:
+    """Raise Fatal for an error that a worker's thread met: the disk failed, a file is damaged, or it is a
+    bug.
+    """
+    if isinstance(error, SyncFailed):
+        raise Fatal(EXIT_SYNC_FAILED, f"fsync failed, the state of the disk is unknown: {error}") from error
+    if isinstance(error, Damaged):
+        raise Fatal(EXIT_DAMAGED, str(error)) from error
+    raise Fatal(EXIT_BUG, f"the disk worker failed: {error!r}") from error

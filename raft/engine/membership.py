@@ -39,6 +39,11 @@ class Configuration:
         """The members whose majority decides."""
         return frozenset(name for name, member in self.members.items() if not member.learner)
 
+    @property
+    def is_settled(self) -> bool:
+        """Is every member bound to its directory, and none a learner?"""
+        return all(each.directory_id and not each.learner for each in self.members.values())
+
     def with_member(self, member: Member) -> dict[str, Member]:
         """The members with one added or replaced."""
         return {**self.members, member.node_id: member}

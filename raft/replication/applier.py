@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.base.errors import fail
 from quorumlog.raft.engine.engine import DISCARDED, SUCCESS
 from quorumlog.raft.replication.leader import Leader
 from quorumlog.raft.site import Site

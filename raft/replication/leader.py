@@ -27,6 +27,7 @@ logger = logging.getLogger(__name__)
 # goes out alone: at once if a caller waits for it there, so that readers at all nodes are served at about the
 # same time; else a little later, since an entry may come.
 LAZY_PUSH_S: Final = 0.01
+LONE_S: Final = 0.9  # how much later a leader without peers does the work that goes with a heartbeat
 
 
 @checked
@@ -41,6 +42,11 @@ class Leader:
     def __init__(self, site: Site) -> None:
         self.progress: dict[str, Progress] = {}
         self.snapshots = SnapshotSender(site)
+        self.is_silent = False  # its disk hangs: it sends nothing, so that the others elect a new leader
+        self.on_heartbeat: Callable[[], None] = lambda: None  # called before each one
+        self.heartbeat_at = 0.0
+        self._heartbeat_s = site.config.heartbeat_s
+        self._next_push_at = math.inf  # when a commit index goes out without entries
         self._engine = site.engine
         self._journal = site.journal
         self._network = site.host.network
@@ -77,7 +83,7 @@ class Leader:
 
     def start(self, peer_ids: Iterable[str]) -> None:
         """The engine has just appended the first entry of a new leadership."""
-        self._started_at = self._clock()
+        self._started_at, self.heartbeat_at = self._clock(), 0.0
         self._stages.start_over()
         before = self._engine.no_op_index - 1
         self._strict_after = before  # the strictest policy is assumed
@@ -288,16 +294,37 @@ class Leader:
         owes_commit = progress.awaited and progress.commit_sent < self._engine.commit_index
         return owes_commit or progress.next <= self._journal.last_index
 
-    def send(self, now: float, *, heartbeat: bool, confirm: bool = False) -> float | None:
-        """Send the entries that may go. Return when a commit index has to go out alone; None: there is none.
+    def heartbeat_deadline(self) -> float:
+        """Return when the next heartbeat is due."""
+        if not self._engine.leads or self.is_silent:
+            return math.inf
+        if not self.progress and self._members.current.is_settled:
+            return self.heartbeat_at + LONE_S
+        return self.heartbeat_at
 
-        `heartbeat`: every peer gets a message that it must answer at once, whatever is durable there, and an
-        unanswered probe goes out again. `confirm`: the same to the peers in step, for a read that waits.
-        Peers answer other messages only when they have something new to claim.
+    def is_heartbeat_due(self, now: float) -> bool:
+        return now >= self.heartbeat_at and now >= self.heartbeat_deadline()
+
+    def push_deadline(self) -> float:
+        """Return when a new commit index has to go out, unless an entry carries it before."""
+        return math.inf if self.is_silent else self._next_push_at
+
+    def send(self, now: float, *, confirm: bool = False) -> None:
+        """Send the entries that may go out, and a heartbeat if one is due.
+
+        Every peer must reply to a heartbeat at once, whatever is durable there; it also repeats an unanswered
+        probe. `confirm` asks the same of the peers that are in sync, for a waiting read. Peers reply to other
+        messages only when they have something new to acknowledge.
         """
+        if self.is_silent:
+            return
+        heartbeat = self.is_heartbeat_due(now)
+        if heartbeat:
+            self.heartbeat_at = now + self._heartbeat_s
+            self.on_heartbeat()
         self._must_answer = heartbeat or confirm
         self._is_heartbeat = heartbeat
-        next_push = math.inf
+        next_push = self._next_push_at if now < self._next_push_at else math.inf
         last_index, commit_index = self._journal.last_index, self._engine.commit_index
         for peer_id, progress in self.progress.items():
             if heartbeat:
@@ -312,7 +339,7 @@ class Leader:
                 self._send_to(peer_id, progress, now)
                 if progress.state is State.REPLICATE and progress.commit_sent < commit_index:
                     next_push = min(next_push, self._push_at(progress, now))
-        return next_push if next_push < math.inf else None
+        self._next_push_at = next_push
 
     def _push_at(self, progress: Progress, now: float) -> float:
         if progress.push_at is None:

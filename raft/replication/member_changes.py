@@ -153,11 +153,6 @@ class MemberChanges:
             return True, f"{node_id} leads: hand over first, or writes pause until another is elected"
         return True, f"{len(rest)} of {len(voters)} voters keep up without {node_id}"
 
-    @property
-    def is_done(self) -> bool:
-        """Is every member bound to its directory, and none a learner?"""
-        return all(each.directory_id and not each.learner for each in self._current.members.values())
-
     def advance(self) -> None:
         """Bind names to directories, and promote a learner that keeps up, if no change is under way."""
         if self.is_pending:

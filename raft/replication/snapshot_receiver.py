@@ -28,7 +28,7 @@ from typing import Final
 
 from quorumlog.proto.checksum import Buffer, crc32c
 from quorumlog.proto.peer_pb2 import InstallSnapshot, PeerMessage, SnapshotReply
-from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.base.errors import fail
 from quorumlog.raft.site import Site
 from quorumlog.storage.errors import NoSpace, SyncFailed
 from quorumlog.storage.frame import BadFrame

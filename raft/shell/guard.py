@@ -16,8 +16,8 @@ from quorumlog.raft.base.errors import (
     EXIT_TOO_OLD,
     WHEN_DAMAGED,
     WHEN_GONE,
+    Fatal,
 )
-from quorumlog.raft.base.fatal import Fatal
 from quorumlog.storage.errors import Damaged, DirectoryGone, SyncFailed
 from quorumlog.storage.files import lacks_descriptors
 from quorumlog.storage.frame import BadFrame

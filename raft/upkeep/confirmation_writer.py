@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from quorumlog.proto.peer_pb2 import Confirmed
-from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.base.errors import fail
 from quorumlog.raft.site import Site
 from quorumlog.raft.upkeep.confirmation_file import NAME, encode, load
 from quorumlog.raft.upkeep.confirmations import Confirmations

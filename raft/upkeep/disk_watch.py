@@ -32,10 +32,9 @@ LOOK_S: Final = 0.1  # how often it is looked at, once half the limit has passed
 
 
 class DiskWatch:
-    """See the module. `is_silent`: this node leads, and sends nothing as a leader."""
+    """See the module."""
 
     def __init__(self, site: Site, leader: Leader, transfer: Transfer, syncer: Syncer) -> None:
-        self.is_silent = False
         self._alarms = site.alarms
         self._clock = site.host.clock
         self._limit_s = max(LIMIT_S_MIN, ELECTION_TIMEOUTS * site.config.election_timeout_s_min)
@@ -53,7 +52,7 @@ class DiskWatch:
 
     def deadline(self) -> float:
         """Return when to look again: at half the limit, and then often, while the alarm is raised."""
-        if Alarm.DISK_STALLED in self._alarms.raised or self.is_silent:
+        if Alarm.DISK_STALLED in self._alarms.raised or self._leader.is_silent:
             return self._look_at
         return self._syncer.began + self._limit_s / 2 if self._syncer.busy else math.inf
 
@@ -66,8 +65,10 @@ class DiskWatch:
         else:
             self._alarms.raise_(Alarm.DISK_STALLED, f"a sync of the log has not returned for {busy_s:.1f} s")
         if not self._leader.leads_others or busy_s < self._limit_s:
-            self.is_silent = False
-        elif not (self.is_silent or self._is_handing_over) and self._leader.others_hold(self._syncer.target):
+            self._leader.is_silent = False
+        elif not (self._leader.is_silent or self._is_handing_over) and self._leader.others_hold(
+            self._syncer.target
+        ):
             self._step_down()
 
     def _step_down(self) -> None:
@@ -82,4 +83,4 @@ class DiskWatch:
         self._is_handing_over = False
         if isinstance(outcome, RaftError):
             logger.error("falling silent, so that the others elect a leader: %s", outcome)
-            self.is_silent = True
+            self._leader.is_silent = True

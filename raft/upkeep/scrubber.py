@@ -6,7 +6,7 @@ import logging
 import math
 from functools import partial
 
-from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.base.errors import fail
 from quorumlog.raft.base.status import ScrubStatus
 from quorumlog.raft.site import Site
 from quorumlog.raft.upkeep.copying.segment_server import STEP_COST

@@ -8,7 +8,7 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.base.errors import fail
 from quorumlog.raft.site import Site
 from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.sealable import Sealable

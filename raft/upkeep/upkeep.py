@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import SegmentChunk
@@ -18,10 +19,29 @@ from quorumlog.raft.upkeep.copying.completer import Completer
 from quorumlog.raft.upkeep.copying.file_spreader import FileSpreader
 from quorumlog.raft.upkeep.copying.repairer import Repairer
 from quorumlog.raft.upkeep.copying.segment_server import SegmentServer
-from quorumlog.raft.upkeep.directory_watch import DirectoryWatch
 from quorumlog.raft.upkeep.retention import Retention
 from quorumlog.raft.upkeep.scrubber import Scrubber
 from quorumlog.raft.upkeep.sealer import Sealer
+from quorumlog.storage.log import Log
+
+LOOK_S: Final = 1.0  # each sync looks, too
+
+
+class DirectoryWatch:
+    """Notices that the data directory was deleted or moved, even while nothing is written."""
+
+    def __init__(self, log: Log) -> None:
+        self._log = log
+        self._look_at = 0.0
+
+    def deadline(self) -> float:
+        """Return when to look again."""
+        return self._look_at
+
+    def tick(self, now: float) -> None:
+        """Raise DirectoryGone if the directory is not there."""
+        self._look_at = now + LOOK_S
+        self._log.check_directory()
 
 
 class Upkeep:

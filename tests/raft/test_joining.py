@@ -24,7 +24,7 @@ def filled(seed: int = 1, count: int = 80, limits: RetentionLimits | None = None
     cluster = Cluster(3, seed=seed)
     cluster.retention = limits or RetentionLimits(replay_bytes=LONG_BYTES)
     cluster.start()
-    cluster.run_until(lambda: up(cluster.await_leader()).changes.is_done)
+    cluster.run_until(lambda: up(cluster.await_leader()).members.current.is_settled)
     write(cluster, count)
     return cluster
 

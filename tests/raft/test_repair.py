@@ -13,8 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorumlog.proto.peer_pb2 import SEGMENT_LOG, FetchSegment, PeerMessage, SegmentChunk
-from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, TransferFailed
-from quorumlog.raft.base.fatal import Fatal
+from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, Fatal, TransferFailed
 from quorumlog.raft.replica import Replica
 from quorumlog.raft.upkeep.copying import script_runner, segment_server
 from quorumlog.raft.upkeep.copying.repairer import RETRY_S

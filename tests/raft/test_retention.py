@@ -13,8 +13,7 @@ from quorumlog.node.config.retention_limits import KEEP_EVERYTHING, RetentionLim
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.upkeep.retention import PATIENCE_S
-from quorumlog.raft.upkeep.retention_clock import RetentionClock
+from quorumlog.raft.upkeep.retention import PATIENCE_S, RetentionClock
 from quorumlog.storage.errors import Damaged
 from tests.simulation.script import Cluster, Faults, Node
 

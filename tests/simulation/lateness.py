@@ -81,7 +81,7 @@ def _consensus(replica: Replica, now: float) -> Iterator[str]:
     engine: Any = replica.engine
     if not engine.leads and engine._SyncObj__raftElectionDeadline < now:
         yield "election"
-    if replica.leader.leads_others and not replica.disk_watch.is_silent and replica.heartbeat._next_at < now:
+    if replica.leader.leads_others and not replica.leader.is_silent and replica.leader.heartbeat_at < now:
         yield "heartbeat"
     for peer_id, progress in replica.leader.progress.items():
         waits = progress.push_at is not None and progress.push_at < now

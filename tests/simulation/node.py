@@ -31,8 +31,8 @@ from quorumlog.raft.base.errors import (
     EXIT_SYNC_FAILED,
     EXIT_TOO_OLD,
     DamagedHardState,
+    Fatal,
 )
-from quorumlog.raft.base.fatal import Fatal
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus

@@ -10,7 +10,7 @@ import pytest
 
 from quorumlog.node.raft_group.stopwatch import Stopwatch
 from quorumlog.proto import service_pb2
-from quorumlog.raft.upkeep import retention_clock
+from quorumlog.raft.upkeep import retention
 from tests.simulation.cluster import Cluster
 from tests.simulation.program import Program
 from tests.simulation.run import TOPIC, rewind, run
@@ -193,5 +193,5 @@ def test_the_checker_notices_waits_by_the_wall_clock() -> None:
 
 @pytest.mark.integration
 def test_the_checker_notices_retention_by_the_wall_clock() -> None:
-    with patch.object(retention_clock, "CATCH_UP", YEAR_S):
+    with patch.object(retention, "CATCH_UP", YEAR_S):
         assert any("is deleted" in (run(seed, 1, 10.0, "clocks").violation or "") for seed in range(20))

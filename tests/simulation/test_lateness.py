@@ -116,9 +116,9 @@ def damage(cluster: Cluster, node: Node) -> None:
 
 def a_lost_transfer(cluster: Cluster, leader: Node, target: Node) -> None:
     cluster.intercept = lambda sender, receiver, message: message.HasField("timeout_now")
-    heartbeat = up(leader).heartbeat
-    due_at = heartbeat._next_at
-    cluster.run_until(lambda: heartbeat._next_at > due_at)  # the attempt ends between the next two
+    sender = up(leader).leader
+    due_at = sender.heartbeat_at
+    cluster.run_until(lambda: sender.heartbeat_at > due_at)  # the attempt ends between the next two
     outcomes: list[object] = []
     up(leader).transfer.begin(target.name, 0.5, outcomes.append)
     cluster.run_until(lambda: bool(outcomes))

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from quorumlog.proto.peer_pb2 import FilesHeld, HoldFiles, PeerMessage
-from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.base.errors import fail
 from quorumlog.raft.site import Site
 from quorumlog.storage.archive.archive import archive_file
 from quorumlog.storage.errors import Damaged

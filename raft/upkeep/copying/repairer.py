@@ -25,7 +25,7 @@ from typing import Final
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import SegmentChunk
-from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.base.errors import fail
 from quorumlog.raft.site import Site
 from quorumlog.raft.upkeep.copying.script_runner import Script, ScriptRunner, checked
 from quorumlog.storage.archive.archive import Archive

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import FetchSegment, PeerMessage, SegmentChunk
-from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.base.errors import fail
 from quorumlog.raft.site import Site
 from quorumlog.raft.upkeep.copying.segment_server import CHUNK_BYTES, STEP_COST, SUFFIXES
 from quorumlog.storage.check import FileCheck

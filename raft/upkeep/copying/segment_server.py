@@ -25,7 +25,7 @@ from quorumlog.proto.peer_pb2 import (
     PeerMessage,
     SegmentChunk,
 )
-from quorumlog.raft.base.fatal import fail
+from quorumlog.raft.base.errors import fail
 from quorumlog.raft.site import Site
 from quorumlog.storage.check import FileCheck
 from quorumlog.storage.errors import Damaged, OutOfLog
