@@ -28,7 +28,6 @@ from quorumlog.command.terminal.output import (
     print_structured,
     say,
 )
-from quorumlog.command.terminal.standard_files import open_standard_files
 from quorumlog.command.terminal.whole_output import write_wholly
 from quorumlog.proto.child import python_child
 
@@ -58,7 +57,7 @@ _COMMANDS = {
         "local": Entry("local.command:local", "start a cluster on this machine, and test it with real input"),
         "dev": Entry("dev.command:dev", "manage a background cluster on this machine, for development"),
         "serve": Entry("main:serve", "run one node"),
-        "certs": Entry("certs.command:certs", "create certificates for TLS"),
+        "certs": Entry("certs:certs", "create certificates for TLS"),
         "key": Entry("key:key", "create and rotate the keys that encrypt records on disk"),
     },
     "topics and records": {
@@ -79,7 +78,7 @@ _COMMANDS = {
         "cluster": Entry("cluster.command:cluster", "show the nodes; change members, leader and settings"),
         "health": Entry("health:health", "check if a node serves"),
         "doctor": Entry("doctor.command:doctor", "diagnose a cluster, and suggest repairs"),
-        "debug": Entry("debug.command:debug", "collect what others need to help with a cluster"),
+        "debug": Entry("debug:debug", "collect what others need to help with a cluster"),
         "redact": Entry("redact:redact", "hide a record for good"),
         "backup": Entry("backup.command:backup", "back up a cluster; list and check backups"),
         "restore": Entry("backup.command:restore", "make a node's data directory from a backup"),
@@ -102,11 +101,29 @@ _COMMANDS = {
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command; return its exit code."""
     try:
-        open_standard_files()
+        _open_standard_files()
         write_wholly()
         return _run(list(sys.argv[1:] if arguments is None else arguments))
     except KeyboardInterrupt:
         return INTERRUPTED
+
+
+def _open_standard_files() -> None:
+    """Replace a closed stdin, stdout or stderr with /dev/null, or the next socket would get its number."""
+    for descriptor in range(3):
+        try:
+            os.fstat(descriptor)
+        except OSError:
+            opened = os.open(os.devnull, os.O_RDWR)
+            if opened != descriptor:
+                os.dup2(opened, descriptor)
+                os.close(opened)
+    if sys.stdin is None:
+        sys.stdin = os.fdopen(0, encoding="utf-8", closefd=False)
+    if sys.stdout is None:
+        sys.stdout = os.fdopen(1, "w", encoding="utf-8", closefd=False)
+    if sys.stderr is None:
+        sys.stderr = os.fdopen(2, "w", encoding="utf-8", errors="backslashreplace", closefd=False)
 
 
 def _run(given: list[str]) -> int:

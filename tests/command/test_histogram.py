@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumlog.command.bench.histogram import Histogram
+from quorumlog.command.bench.load import Histogram
 
 WIDTH = 1 / 64  # of a bucket, as part of its value
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from quorumlog.command.group.offsets_file import parse_offsets
+from quorumlog.command.group.offsets import parse_offsets
 from quorumlog.command.produce.csv_format import BadTable, CsvFormat
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.passwords import read_secret

@@ -1,8 +1,11 @@
-"""`quorumlog cluster status`. The other commands of the group: members.py, config.py, top/."""
+"""`quorumlog cluster status | upgrade | undo-clean | rewind-time`, and the group of cluster commands."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import time
+from typing import TYPE_CHECKING, Final
+
+import click
 
 from quorumlog.command.cluster.config import config
 from quorumlog.command.cluster.members import (
@@ -15,10 +18,8 @@ from quorumlog.command.cluster.members import (
     transfer,
 )
 from quorumlog.command.cluster.reset import reset
-from quorumlog.command.cluster.rewind_time import rewind_time
-from quorumlog.command.cluster.undo_clean import undo_clean
-from quorumlog.command.cluster.upgrade import upgrade
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
+from quorumlog.command.shell.completions import complete_topics
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
@@ -29,11 +30,22 @@ from quorumlog.command.terminal.node_notes import (
     notes_on,
     role_of,
 )
-from quorumlog.command.terminal.output import Styled, lasting, note, print_structured, print_table, say, sized
+from quorumlog.command.terminal.output import (
+    Styled,
+    counted,
+    lasting,
+    note,
+    print_structured,
+    print_table,
+    say,
+    sized,
+)
 from quorumlog.command.top.command import top
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe import ClusterStatus, NodeStatus
+
+_DIFFERENCE_MS_MAX: Final = 60_000  # the clock difference that `quorumlog doctor` accepts
 
 # They fit 80 columns, with a long host name and a billion entries; -o wide shows the rest.
 _TITLES = ("NODE", "ROLE", "ADDRESS", "TERM", "COMMIT", "LAG", "SIZE", "UPTIME")
@@ -141,6 +153,85 @@ def _wide_row(status: ClusterStatus, node: NodeStatus, lag: int | None) -> tuple
         lasting(node.uptime_ms),
         notes,
     )
+
+
+@command(
+    "upgrade",
+    "let the cluster use the features of a new version",
+    CONNECTION,
+    OUTPUT,
+    example="quorumlog cluster upgrade",
+)
+async def upgrade(options: Options) -> int:
+    """Let the cluster use the features of a new version, once every node runs it.
+
+    The log keeps its feature level while nodes are updated one by one, so an older version can still read it.
+    This raises the level as far as all nodes know it. Afterwards older versions refuse the log: there is no
+    way back.
+    """
+    async with client_of(options) as client:
+        before = (await client.status(local=True)).feature_level
+        level = await client.upgrade()
+    if not print_structured({"feature_level": level, "before": before}, options.output):
+        change = "as before: there is nothing to do" if level == before else f"it was {before}"
+        say(f"feature level {level} ({change})")
+    return 0
+
+
+@command(
+    "undo-clean",
+    "take the compactions of the last hour back",
+    CONNECTION,
+    OUTPUT,
+    example=("quorumlog cluster undo-clean", "quorumlog cluster undo-clean orders"),
+)
+@click.argument("topics", nargs=-1, metavar="[NAME]...", shell_complete=complete_topics)
+async def undo_clean(options: Options) -> int:
+    """Have all records back that the compactions of the last hour have taken out.
+
+    For a topic that was compacted by mistake. It is not compacted any more then; without names, none is.
+    """
+    async with client_of(options) as client:
+        names = options.topics or [
+            topic.name
+            for topic in await client.list_topics()
+            if topic.archived is not None and topic.archived.may_be_undone
+        ]
+        undone = [await client.undo_compaction(name) for name in names]
+    if not print_structured(undone, options.output):
+        if not undone:
+            note("no topic was compacted in the last hour")
+        for topic in undone:
+            say(f"{topic.name}: {counted(topic.records, 'record')} again; compaction is off")
+    return 0
+
+
+@command(
+    "rewind-time",
+    "set the log's time back after the clocks were ahead",
+    CONNECTION,
+    OUTPUT,
+    example="quorumlog cluster rewind-time",
+)
+async def rewind_time(options: Options) -> int:
+    """Set the log's time back to the clocks of the nodes, which ends the alarm LOG_TIME_AHEAD.
+
+    Records with an append time in the future count as appended now. This cannot be undone, so correct the
+    clocks first: the command refuses if a node's clock is more than a minute behind that of this machine.
+    If the log's time is not ahead, it changes nothing.
+    """
+    from quorumlog.client.base.errors import InvalidRequest
+
+    async with client_of(options) as client:
+        now_ms = time.time_ns() // 1_000_000
+        for node in (await client.status()).nodes:
+            if node.clock_ms and (behind_ms := now_ms - node.clock_ms) > _DIFFERENCE_MS_MAX:
+                problem = f"the clock of {node.node_id} is {lasting(behind_ms)} behind that of this machine"
+                raise InvalidRequest(problem, hint="correct the clocks first: quorumlog doctor shows them")
+        await client.set_setting("log.time", "now")
+    if not print_structured({"log.time": "now"}, options.output):
+        say("the log's time follows the clocks of the nodes")
+    return 0
 
 
 cluster = Group(

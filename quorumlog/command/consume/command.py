@@ -224,8 +224,7 @@ async def _print(
     group: str | None = None,
 ) -> int:
     """Print records up to the first limit."""
-    from quorumlog.command.consume.printer import show_of
-    from quorumlog.command.consume.reader_watch import reader_watched
+    from quorumlog.command.consume.printer import reader_watched, show_of
     from quorumlog.command.consume.selection import Selection
 
     selection = Selection(options.key, options.value)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import sys
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from textwrap import indent
 from typing import Any, TypeAlias
 
@@ -17,8 +18,11 @@ from quorumlog.command.consume.selection import Selection
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.terminal.control_bytes import visible, visible_json
 from quorumlog.command.terminal.times import local, readable
+from quorumlog.command.terminal.whole_output import has_hung_up
 
 Show: TypeAlias = Callable[[RecordBatch, int], int]  # prints at most so many records, returns how many
+
+_LOOK_S = 0.5
 
 
 def show_of(format_: str, *, meta_only: bool = False, selection: Selection = Selection()) -> Show:  # noqa: B008
@@ -119,3 +123,33 @@ def _bytes(name: str, content: bytes | None) -> dict[str, str | None]:
         return {name: content.decode()}
     except UnicodeDecodeError:
         return {f"{name}_base64": base64.b64encode(content).decode()}
+
+
+@asynccontextmanager
+async def reader_watched() -> AsyncIterator[None]:
+    """Run the block, and raise BrokenPipeError in it when the reader of stdout is gone.
+
+    A write would fail too, but a consumer that waits for records may not write for days.
+    """
+    task = asyncio.current_task()
+    assert task is not None
+    has_left = False
+
+    async def watch() -> None:
+        nonlocal has_left
+        descriptor = sys.stdout.fileno()
+        while not has_left:
+            await asyncio.sleep(_LOOK_S)
+            has_left = has_hung_up(descriptor)
+        task.cancel()
+
+    watching = asyncio.ensure_future(watch())
+    try:
+        yield
+    except asyncio.CancelledError:
+        if has_left and task.uncancel() == 0:
+            raise BrokenPipeError from None
+        raise
+    finally:
+        watching.cancel()
+        await asyncio.gather(watching, return_exceptions=True)

@@ -1,9 +1,11 @@
-"""`quorumlog group seek | export`: where a group goes on."""
+"""`quorumlog group seek | export`: reset and save a group's offsets."""
 
 from __future__ import annotations
 
+import csv
 import datetime as dt
-from typing import TYPE_CHECKING
+import re
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -18,6 +20,9 @@ from quorumlog.command.terminal.times import local, readable
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
     from quorumlog.client.base.topic_partition import TopicPartition
+
+_COLUMNS: Final = ["topic", "partition", "offset"]
+_LINE_LENGTH_MAX: Final = 1_000  # a topic's name has at most 249 characters
 
 _one = click.argument("group", metavar="GROUP", shell_complete=complete_groups)
 
@@ -103,9 +108,43 @@ async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition,
     return await client.group_offsets_at(options.group, where, topics=options.topics or None)
 
 
+def parse_offsets(content: bytes) -> dict[TopicPartition, int]:
+    """Return the offsets in a file. A header may change the order of the columns. Raises ValueError."""
+    from quorumlog.client.base.topic_partition import TopicPartition
+    from quorumlog.proto.text import text_of
+
+    offsets: dict[TopicPartition, int] = {}
+    columns = _COLUMNS
+    for number, line in enumerate(text_of(content).split("\n"), 1):
+        fields = _fields(line) if len(line) <= _LINE_LENGTH_MAX else [line]
+        if not fields or fields == ["sep="]:  # Excel's line that names the delimiter
+            continue
+        if sorted(names := [each.lower() for each in fields]) == sorted(_COLUMNS):
+            columns = names
+            continue
+        row = dict(zip(columns, fields, strict=False))
+        if len(fields) != len(columns) or not (row["partition"].isdecimal() and row["offset"].isdecimal()):
+            raise ValueError(f"line {number}: expected {','.join(columns)}, got {line[:80]!r}")
+        place, offset = TopicPartition(row["topic"], int(row["partition"])), int(row["offset"])
+        if offsets.setdefault(place, offset) != offset:
+            raise ValueError(f"line {number}: {place.topic}/{place.partition} already has another offset")
+    if not offsets:
+        raise ValueError("the file has no offsets")
+    return offsets
+
+
+def _fields(line: str) -> list[str]:
+    delimiter = re.search(r"[,;\t|]|$", line)  # none of them occurs in a topic's name
+    assert delimiter is not None, "every line has an end"
+    row = next(csv.reader([line], delimiter=delimiter[0] or ",", skipinitialspace=True))
+    fields = [each.strip() for each in row]
+    while fields and not fields[-1]:
+        fields.pop()
+    return fields
+
+
 def _read(name: str) -> dict[TopicPartition, int]:
     from quorumlog.client.base.errors import UnknownOption
-    from quorumlog.command.group.offsets_file import parse_offsets
     from quorumlog.proto.text import read_whole
 
     try:

@@ -20,7 +20,7 @@ from quorumlog.command.shell.help_page import Row, Section, examples, help_page,
 from quorumlog.command.shell.ignored_options import warn_not_taken, warn_repeated
 from quorumlog.command.shell.options import Options, options_of
 from quorumlog.command.shell.usage_errors import nearest, no_such_command
-from quorumlog.command.terminal.output import be_quiet, say
+from quorumlog.command.terminal.output import be_quiet, log_to_stderr, say
 
 Parameters = Sequence[click.Parameter]
 
@@ -107,8 +107,6 @@ class Command(click.Command):
         options = options_of(ctx)
         be_quiet(bool(getattr(options, "quiet", False)))
         if getattr(options, "verbose", False):
-            from quorumlog.command.terminal.log_output import log_to_stderr
-
             log_to_stderr()
         if not inspect.iscoroutinefunction(self.callback):
             return int(self.callback(options))

@@ -14,6 +14,8 @@ from unicodedata import category, east_asian_width
 from quorumlog.command.terminal.control_bytes import visible_json, visible_text
 
 if TYPE_CHECKING:
+    import logging
+
     from quorumlog.client.base.errors import QuorumlogError
 
 _quiet = False  # --quiet: set once, before a command runs
@@ -190,3 +192,22 @@ def _plain(value: object) -> object:
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return dataclasses.asdict(value)
     raise TypeError(f"cannot print {value!r} as JSON")
+
+
+def log_to_stderr() -> None:
+    """Log the client's actions to stderr, for --verbose."""
+    import logging
+
+    handler = logging.StreamHandler()
+    handler.setFormatter(logging.Formatter("%(asctime)s %(name)s: %(message)s"))
+    handler.addFilter(_made_visible)
+    logger = logging.getLogger("quorumlog.client")
+    logger.addHandler(handler)
+    logger.setLevel(logging.DEBUG)
+
+
+def _made_visible(record: logging.LogRecord) -> bool:
+    """Make control characters visible: log lines contain text from nodes."""
+    if sys.stderr.isatty():
+        record.msg, record.args = visible_text(record.getMessage()), None
+    return True

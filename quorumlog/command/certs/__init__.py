@@ -1,1 +1,0 @@
-"""`quorumlog certs`: the options; quorumlog.local.authority creates the certificates."""

@@ -1,1 +1,0 @@
-"""`quorumlog debug`."""
