@@ -24,7 +24,7 @@ from quorumlog.node.peers.newcomer import why_unreachable
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.services import services_of
+from quorumlog.node.service.services import Services
 from quorumlog.node.tracing.activation import tracer_of
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
@@ -74,11 +74,11 @@ def _assemble(config: Config, make: MakeConsensus | None, entrance: Entrance, ke
         raft_group.encryption.keyring = keyring
         raft_group.tracer = tracer_of(config.node_id)
         channels = Channels(certificates.channel_credentials if certificates is not None else None)
-        router = Router(raft_group, channels)
+        router = Router(raft_group, channels, config.limits.produce_timeout_s)
         describe_host = Host(config.data, certificates).describe
         statuses = Statuses(raft_group, channels, config, str(address), describe_host)
         members = MemberRelay(config.node_id, consensus, channels)
-        services = services_of(config, raft_group, router, statuses, why_unreachable, members)
+        services = Services(config, raft_group, router, statuses, why_unreachable, members.routed)
         fronts = entrance.fronts(raft_group, services, statuses)
     except BaseException:
         log.close()

@@ -11,7 +11,6 @@ from quorumlog.node.grpc.health import SERVICE_NAME as HEALTH_NAME
 from quorumlog.node.grpc.listener import Server, open_port
 from quorumlog.node.grpc.login_front import LoginFront
 from quorumlog.node.node import Front
-from quorumlog.node.observe.call_stats import Calls
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.grants import Grants
@@ -53,12 +52,12 @@ class Network:
         """See Entrance."""
         self._raft_group = raft_group
         self._grants.follow(raft_group)
-        config, calls = self._config, Calls()
+        config, runner = self._config, services.runner
         budget = ResponseBudget(config.limits.write_timeout_s, self._cut)
-        grpc_front = GrpcFront(self._port, services, raft_group, calls, budget)
+        grpc_front = GrpcFront(self._port, runner, raft_group, budget)
         fronts: list[Front] = [grpc_front]
         if config.wire is not None:
-            self._wire = WireFront(config, services, budget, statuses, calls, self._grants, self.certificates)
+            self._wire = WireFront(config, runner, budget, statuses, self._grants, self.certificates)
             fronts.append(self._wire)
         if self._login is not None:
             grpc_front.add_to(self._login.port)
@@ -70,7 +69,9 @@ class Network:
             from quorumlog.node.http.front import HttpFront  # here, since it costs memory
 
             fronts.append(
-                HttpFront(config, raft_group, services, statuses, calls, self._grants, self.certificates)
+                HttpFront(
+                    config, raft_group, services, statuses, runner.calls, self._grants, self.certificates
+                )
             )
         if (kept_bytes := config.audit_topic_bytes) is not None:
             from quorumlog.node.security.audit_topic import AuditTopic

@@ -1,74 +1,13 @@
 """Protocol: the facts that clients and nodes share beside the messages, each once.
 
-Services and methods, the keys of gRPC's metadata, the bounds of messages and streams, the default ports.
+The keys of gRPC's metadata, the bounds of messages and streams, the default ports.
 """
 
 from __future__ import annotations
 
-from enum import StrEnum
 from typing import Final
 
 MIB: Final = 1024 * 1024
-
-LOG_SERVICE: Final = "quorumlog.v1.Log"
-TOPICS_SERVICE: Final = "quorumlog.v1.Topics"
-GROUPS_SERVICE: Final = "quorumlog.v1.Groups"
-CLUSTER_SERVICE: Final = "quorumlog.v1.Cluster"
-
-
-class Method(StrEnum):
-    """The full names of the methods; service.proto says what each does."""
-
-    PRODUCE = f"/{LOG_SERVICE}/Produce"
-    PRODUCE_STREAM = f"/{LOG_SERVICE}/ProduceStream"
-    FETCH = f"/{LOG_SERVICE}/Fetch"
-    CONSUME = f"/{LOG_SERVICE}/Consume"
-    LIST_OFFSETS = f"/{LOG_SERVICE}/ListOffsets"
-    TRANSACT = f"/{LOG_SERVICE}/Transact"
-    OPEN_PRODUCER = f"/{LOG_SERVICE}/OpenProducer"
-
-    CREATE_TOPIC = f"/{TOPICS_SERVICE}/CreateTopic"
-    CONFIGURE_TOPIC = f"/{TOPICS_SERVICE}/ConfigureTopic"
-    ADD_PARTITIONS = f"/{TOPICS_SERVICE}/AddPartitions"
-    TRIM_TOPIC = f"/{TOPICS_SERVICE}/TrimTopic"
-    REDACT = f"/{TOPICS_SERVICE}/Redact"
-    DELETE_TOPIC = f"/{TOPICS_SERVICE}/DeleteTopic"
-    DESCRIBE_TOPIC = f"/{TOPICS_SERVICE}/DescribeTopic"
-    LIST_TOPICS = f"/{TOPICS_SERVICE}/ListTopics"
-    MEASURE_TOPIC = f"/{TOPICS_SERVICE}/MeasureTopic"
-
-    JOIN_GROUP = f"/{GROUPS_SERVICE}/Join"
-    COMMIT_OFFSETS = f"/{GROUPS_SERVICE}/CommitOffsets"
-    SEEK_GROUP = f"/{GROUPS_SERVICE}/SeekGroup"
-    CONFIGURE_GROUP = f"/{GROUPS_SERVICE}/ConfigureGroup"
-    DELETE_GROUP = f"/{GROUPS_SERVICE}/DeleteGroup"
-    DESCRIBE_GROUP = f"/{GROUPS_SERVICE}/DescribeGroup"
-    OPEN_DELAYS = f"/{GROUPS_SERVICE}/OpenDelays"
-    INSPECT_QUEUE = f"/{GROUPS_SERVICE}/InspectQueue"
-    LIST_GROUPS = f"/{GROUPS_SERVICE}/ListGroups"
-
-    STATUS = f"/{CLUSTER_SERVICE}/Status"
-    LIST_QUOTAS = f"/{CLUSTER_SERVICE}/ListQuotas"
-    SET_QUOTA = f"/{CLUSTER_SERVICE}/SetQuota"
-    DIAGNOSE = f"/{CLUSTER_SERVICE}/Diagnose"
-    CHANGE_ACCESS = f"/{CLUSTER_SERVICE}/ChangeAccess"
-    DESCRIBE_ACCESS = f"/{CLUSTER_SERVICE}/DescribeAccess"
-    CHECK_ACCESS = f"/{CLUSTER_SERVICE}/CheckAccess"
-    SET_SETTING = f"/{CLUSTER_SERVICE}/SetSetting"
-    SET_SYNC_POLICY = f"/{CLUSTER_SERVICE}/SetSyncPolicy"  # deprecated
-    DESCRIBE_SETTINGS = f"/{CLUSTER_SERVICE}/DescribeSettings"
-    ADD_MEMBER = f"/{CLUSTER_SERVICE}/AddMember"
-    REMOVE_MEMBER = f"/{CLUSTER_SERVICE}/RemoveMember"
-    SET_MEMBER_ADDRESS = f"/{CLUSTER_SERVICE}/SetMemberAddress"
-    TRANSFER_LEADERSHIP = f"/{CLUSTER_SERVICE}/TransferLeadership"
-    USE_KEY = f"/{CLUSTER_SERVICE}/UseKey"
-    CHECK_STOP = f"/{CLUSTER_SERVICE}/CheckStop"
-    UPGRADE = f"/{CLUSTER_SERVICE}/Upgrade"
-    LIST_PRODUCERS = f"/{CLUSTER_SERVICE}/ListProducers"
-    FORGET_PRODUCER = f"/{CLUSTER_SERVICE}/ForgetProducer"
-    SUM_SEGMENTS = f"/{CLUSTER_SERVICE}/SumSegments"
-    READ_STATE = f"/{CLUSTER_SERVICE}/ReadState"
-
 
 # Metadata of a request.
 NO_FORWARD: Final = "x-no-forward"  # "1": a node that does not lead refuses a write, it does not forward it

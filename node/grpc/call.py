@@ -8,10 +8,14 @@ from typing import Final, TypeAlias, cast
 import grpc
 
 from quorumlog.node.grpc.guard import current_access
+from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request, note_message
+from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.forwarding import NO_FORWARD, OWNER, Metadata
 from quorumlog.node.service.call import ANYONE, Caller, CallerGone, without_margin
 from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
+from quorumlog.node.service.runner import CallRunner
+from quorumlog.proto.methods import Method
 
 LEADER: Final = "x-leader"
 CLUSTER: Final = "x-cluster"  # the name that the caller expects
@@ -22,13 +26,14 @@ Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 
 
 class GrpcCall:
-    """See the module; StreamCall describes the methods."""
+    """See the module; StreamCall and ListenerCall describe the methods."""
 
     __slots__ = (
         "_access",
         "_budget",
         "_client",
         "_owner",
+        "_runner",
         "_slot",
         "caller",
         "cluster",
@@ -37,7 +42,8 @@ class GrpcCall:
         "may_forward",
     )
 
-    def __init__(self, context: Context, budget: ResponseBudget) -> None:
+    def __init__(self, context: Context, budget: ResponseBudget, runner: CallRunner) -> None:
+        self._runner = runner
         self.context = context
         self._budget = budget
         self._slot: ResponseSlot | None = None
@@ -82,17 +88,33 @@ class GrpcCall:
 
     async def reserve(self, size: int) -> None:
         """See Call."""
-        self.release()
+        self.close()
         self._slot = await self._budget.reserve(size)
 
-    def respond(self, message: bytes) -> None:
-        """The one response goes to gRPC; it counts until the call is over."""
-        slot, self._slot = self._slot or self._budget.hold(len(message)), None
-        slot.sent_to(self.context.peer)
-        self.context.add_done_callback(slot.release)  # type: ignore[arg-type]  # called with the context
+    def admit(self, method: Method, request: bytes) -> None:
+        """See ListenerCall. The interceptor in guard.py has checked the permission."""
+        note_message(request)
+        self._runner.admit(self.cluster, self.cluster_id)
 
-    def release(self) -> None:
-        """Give back room that no response took."""
+    async def respond(self, response: bytes | None) -> None:
+        """See ListenerCall. The response counts against the budget until gRPC has finished the call."""
+        if response is not None:
+            slot, self._slot = self._slot or self._budget.hold(len(response)), None
+            slot.sent_to(self.context.peer)
+            self.context.add_done_callback(slot.release)  # type: ignore[arg-type]  # called with the context
+        self.context.set_trailing_metadata(self._trailers())
+
+    async def refuse(self, refused: Refused) -> None:
+        """See ListenerCall."""
+        code, message, metadata = status_for(refused)
+        await self.context.abort(code, message, (*metadata, *self._trailers()))
+
+    def _trailers(self) -> Metadata:
+        leader = self._runner.leader()
+        return ((LEADER, f"{leader[0]} {leader[1]}"),) if leader is not None else ()
+
+    def close(self) -> None:
+        """Release buffer space that was reserved and not used."""
         if self._slot is not None:
             self._slot.release()
             self._slot = None

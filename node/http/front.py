@@ -17,13 +17,13 @@ from quorumlog.node.http.server import HttpServer
 from quorumlog.node.http.topic_sizes import TopicSizes
 from quorumlog.node.http.topic_views import TopicViews
 from quorumlog.node.http.viewers import Viewers
-from quorumlog.node.observe.call_stats import Calls
 from quorumlog.node.observe.checks import Checks
 from quorumlog.node.observe.metrics import Metrics
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.tls import Certificates
+from quorumlog.node.service.runner import Calls
 from quorumlog.node.service.services import Services
 
 logger = logging.getLogger(__name__)

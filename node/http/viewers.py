@@ -15,8 +15,9 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Access
 from quorumlog.node.security.certified import Identifier
 from quorumlog.node.security.grants import Grants
-from quorumlog.node.security.permissions import PERMISSIONS, Scope
+from quorumlog.node.security.permissions import PERMISSIONS
 from quorumlog.node.service.call import ANYONE, Caller
+from quorumlog.proto.methods import Scope
 from quorumlog.proto.reason import Reason
 
 

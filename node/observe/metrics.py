@@ -22,13 +22,13 @@ from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.observe.call_stats import Calls
 from quorumlog.node.observe.families import Labels, counter, gauge, histogram
 from quorumlog.node.observe.work_metrics import WorkMetrics
 from quorumlog.node.peers.status import Statuses, lag_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.tls import Certificates
 from quorumlog.node.service.call import Caller
+from quorumlog.node.service.runner import Calls
 from quorumlog.node.service.services import Services
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.status import Role

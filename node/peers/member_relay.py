@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
 
 import grpc
 
@@ -17,72 +16,46 @@ from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.forwarding import forwarded, said_by_leader
 from quorumlog.node.peers.router import UnaryCallable
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.service.call import Call, ServerStreamMethod, StreamCall, UnaryMethod, parse
+from quorumlog.node.service.call import Call, Handler, StreamCall, parse
 from quorumlog.proto import service_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.consensus import Consensus
 
-_REQUESTS: Final[
-    dict[
-        str,
-        type[
-            service_pb2.DiagnoseRequest
-            | service_pb2.DescribeSettingsRequest
-            | service_pb2.SumSegmentsRequest
-            | service_pb2.ReadStateRequest
-        ],
-    ]
-] = {
-    Method.DIAGNOSE: service_pb2.DiagnoseRequest,
-    Method.DESCRIBE_SETTINGS: service_pb2.DescribeSettingsRequest,
-    Method.SUM_SEGMENTS: service_pb2.SumSegmentsRequest,
-    Method.READ_STATE: service_pb2.ReadStateRequest,
-}
-
 
 class MemberRelay:
-    """See the module; the services know it as MemberRouter."""
+    """See the module."""
 
     def __init__(self, node_id: str, consensus: Consensus, channels: Channels) -> None:
         self._node_id = node_id
         self._consensus = consensus
         self._channels = channels
 
-    def unary(self, path: str, here: UnaryMethod) -> UnaryMethod:
-        """See MemberRouter."""
+    def routed(self, method: Method, here: Handler) -> Handler:
+        """Return a handler that forwards requests for other members, and passes the rest to `here`."""
+        request_type = getattr(service_pb2, f"{method.short_name}Request")
 
-        async def routed(raw: bytes, call: Call) -> bytes:
-            if (address := self._address(path, raw, call)) is None:
+        async def handle(raw: bytes, call: StreamCall) -> bytes | None:
+            if (address := self._address(parse(request_type, raw).node_id, call)) is None:
                 return await here(raw, call)
-            method: UnaryCallable = self._channels.to(address).unary_unary(path)
+            channel, timeout_s = self._channels.to(address), _timeout_s(call)
             with _translated(address):
-                return bytes(await method(raw, timeout=_timeout_s(call), metadata=forwarded(call)))
-
-        return routed if path in _REQUESTS else here
-
-    def stream(self, path: str, here: ServerStreamMethod) -> ServerStreamMethod:
-        """See MemberRouter."""
-
-        async def routed(raw: bytes, call: StreamCall) -> None:
-            if (address := self._address(path, raw, call)) is None:
-                await here(raw, call)
-                return
-            method: grpc.aio.UnaryStreamMultiCallable[bytes, bytes]
-            method = self._channels.to(address).unary_stream(path)
-            responses = method(raw, timeout=_timeout_s(call), metadata=forwarded(call))
-            try:
-                with _translated(address):
+                if not method.is_stream:
+                    send: UnaryCallable = channel.unary_unary(method)
+                    return bytes(await send(raw, timeout=timeout_s, metadata=forwarded(call)))
+                stream: grpc.aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(method)
+                responses = stream(raw, timeout=timeout_s, metadata=forwarded(call))
+                try:
                     async for response in responses:
                         await call.write(response)
-            finally:
-                responses.cancel()
+                finally:
+                    responses.cancel()
+            return None
 
-        return routed if path in _REQUESTS else here
+        return handle
 
-    def _address(self, path: str, raw: bytes, call: Call) -> str | None:
-        """Return the client address of the member that a request names; None: it is for this node."""
-        node_id = parse(_REQUESTS[path], raw).node_id
+    def _address(self, node_id: str, call: Call) -> str | None:
+        """Return the client address of a member; None if it is this node."""
         if node_id in ("", self._node_id):
             return None
         peer = self._consensus.peers.get(node_id)

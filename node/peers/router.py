@@ -23,8 +23,8 @@ from quorumlog.node.raft_group.leadership import Leadership, not_leader, rests_o
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.service.call import Call, StreamCall
-from quorumlog.node.service.write import Write
+from quorumlog.node.service.call import Apply, Call, StreamCall
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Dropped, NotLeader
 from quorumlog.raft.base.status import Role
@@ -50,7 +50,8 @@ class _Route(enum.Enum):
 class Router:
     """See the module; the services know it as WriteRouter."""
 
-    def __init__(self, raft_group: RaftGroup, channels: Channels) -> None:
+    def __init__(self, raft_group: RaftGroup, channels: Channels, write_timeout_s: float) -> None:
+        self._write_timeout_s = write_timeout_s
         self._consensus = raft_group.consensus
         self._channels = channels
         self._leader_wait_s = raft_group.leader_wait_s
@@ -65,22 +66,26 @@ class Router:
         """End the relayed streams, each after the leader's responses to the requests passed on."""
         self._relays.stop()
 
-    async def submit(self, write: Write) -> bytes:
+    async def submit(
+        self, method: Method, raw: bytes, call: Call, apply: Apply, timeout_s: float | None = None
+    ) -> bytes:
         """See WriteRouter."""
         loop = asyncio.get_running_loop()
         start = loop.time()
-        deadline = start + write.timeout_s
+        deadline = start + call.time_left_s(self._write_timeout_s if timeout_s is None else timeout_s)
         while True:
             seen = self._changed.count
             try:
-                return await self._attempt(write, deadline - loop.time())
+                if self._consensus.is_leader:
+                    return await self._do(apply, deadline - loop.time())
+                return await self._forward(method, raw, call, deadline - loop.time())
             except (NotLeader, Dropped) as error:
                 failure: Exception = error
             except Refusal as error:
                 if error.refused.reason not in _TRY_AGAIN:
                     raise
                 failure = error
-            if not write.call.may_forward and self._consensus.role is not Role.LEADER:
+            if not call.may_forward and self._consensus.role is not Role.LEADER:
                 raise failure
             # Waiting for a leader is worth an election's time; for a known one to take over, the deadline.
             until = (
@@ -125,50 +130,40 @@ class Router:
                 raise not_leader(self._consensus)
             await self._changed.wait(seen, min(_PAUSE_S, deadline - loop.time()))
 
-    async def _attempt(self, write: Write, left_s: float) -> bytes:
-        route = self._route()
-        if route is _Route.HERE:
-            return await self._do(write, left_s)
-        if route is _Route.NOWHERE_YET or not write.call.may_forward:
-            raise not_leader(self._consensus)
-        return await self._forward(write, left_s)
-
-    async def _do(self, write: Write, left_s: float) -> bytes:
+    async def _do(self, apply: Apply, left_s: float) -> bytes:
         """Do it here. A refusal that rests on this node's state is confirmed first; else raises NotLeader."""
         leadership = Leadership(self._consensus)
         try:
-            return await write.apply(left_s)
+            return await apply(left_s)
         except Refusal as refusal:
             if rests_on_state(refusal):
                 await leadership.confirm(min(left_s, self._leader_wait_s))
             raise
 
-    async def _forward(self, write: Write, left_s: float) -> bytes:
-        size = len(write.raw)
+    async def _forward(self, method: Method, raw: bytes, call: Call, left_s: float) -> bytes:
+        if self._route() is _Route.NOWHERE_YET or not call.may_forward:
+            raise not_leader(self._consensus)
+        size = len(raw)
         if self._forwarding_bytes + size > _FORWARDING_BYTES:
             raise Refusal(Reason.BUSY, f"{self._forwarding_bytes} bytes wait here for the leader's response")
         self._forwarding_bytes += size
         try:
-            return await self._ask_leader(write, left_s)
+            return await self._ask_leader(method, raw, call, left_s)
         finally:
             self._forwarding_bytes -= size
 
-    async def _ask_leader(self, write: Write, left_s: float) -> bytes:
+    async def _ask_leader(self, method: Method, raw: bytes, call: Call, left_s: float) -> bytes:
         address = self._leader_address()
         channel = await self._channels.ready(address, min(left_s, _CONNECT_S))
         if channel is None:
             raise Refusal(
                 Reason.NO_LEADER, f"the leader, {self._consensus.leader_id}, is not reached at {address}"
             )
-        method: UnaryCallable = channel.unary_unary(write.method)
+        send: UnaryCallable = channel.unary_unary(method)
         tracer = self._tracer
         try:
-            with (
-                nullcontext(write.raw)
-                if tracer is None
-                else tracer.forwarding(write.method, write.raw) as raw
-            ):
-                return bytes(await method(raw, timeout=left_s, metadata=forwarded(write.call)))
+            with nullcontext(raw) if tracer is None else tracer.forwarding(method, raw) as sent:
+                return bytes(await send(sent, timeout=left_s, metadata=forwarded(call)))
         except grpc.aio.AioRpcError as error:
             raise said_by_leader(error) or silence_of_leader(error, address) from error
 

@@ -17,6 +17,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.session import RAFT_GROUP
 from quorumlog.node.service.cluster import sorted_members
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.methods import Method
 from quorumlog.raft.base.status import PeerState, Role
 
 _FIGURES_S = 1.0  # a sample for the status page waits so long for a peer
@@ -138,7 +139,7 @@ class Statuses:
     async def _status_at(
         self, address: str, request: service_pb2.StatusRequest, timeout_s: float
     ) -> service_pb2.StatusResponse:
-        method: UnaryCallable = self._channels.to(address).unary_unary("/quorumlog.v1.Cluster/Status")
+        method: UnaryCallable = self._channels.to(address).unary_unary(Method.STATUS)
         return service_pb2.StatusResponse.FromString(
             await method(request.SerializeToString(), timeout=timeout_s)
         )

@@ -21,8 +21,9 @@ from quorumlog.node.config.grants import Grant
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.grants import Grants
-from quorumlog.node.security.permissions import PERMISSIONS, Permission, Scope
+from quorumlog.node.security.permissions import PERMISSIONS
 from quorumlog.proto.identity import Identity
+from quorumlog.proto.methods import Permission, Scope
 from quorumlog.proto.reason import Reason
 
 

@@ -14,6 +14,7 @@ import logging
 import time
 import uuid
 from collections import Counter
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from quorumlog.node.logs import audit
@@ -21,7 +22,7 @@ from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import is_user_topic
 from quorumlog.node.security.auditor_call import AuditorCall
-from quorumlog.node.service.call import UnaryMethod
+from quorumlog.node.service.call import Call
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
@@ -40,7 +41,13 @@ _PROPOSAL_S: Final = 10.0
 class AuditTopic(logging.Handler):
     """See the module. The node starts and stops it with its fronts."""
 
-    def __init__(self, node_id: str, kept_bytes: int, raft_group: RaftGroup, produce: UnaryMethod) -> None:
+    def __init__(
+        self,
+        node_id: str,
+        kept_bytes: int,
+        raft_group: RaftGroup,
+        produce: Callable[[bytes, Call], Awaitable[bytes]],
+    ) -> None:
         super().__init__()
         self._node_id = node_id
         self._kept_bytes = kept_bytes

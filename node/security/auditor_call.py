@@ -7,7 +7,8 @@ import math
 from quorumlog.node.security.access import Access, Certified
 from quorumlog.node.security.grants import Grants
 from quorumlog.proto.identity import AUDITOR
-from quorumlog.proto.protocol import MIB, Method
+from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import MIB
 
 
 class AuditorCall:

@@ -1,15 +1,14 @@
-"""Call: one request under way, whichever front it came through.
+"""Call: a request in flight, as handlers see it. They do not know which listener received it.
 
-A front makes a Call and gives it to a service method together with the bytes of the request. The method
-returns the bytes of the response, or writes responses to the stream, or raises: `refused_for` turns whatever
-it raises into a reason. Nothing here, or in any service, knows how the request arrived.
+A handler gets the bytes of the request and a Call. It returns the bytes of the response, or writes responses
+to the stream, or raises. See runner.py for what happens around it.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -17,6 +16,7 @@ from quorumlog.node.config.grants import Grant
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.identity import Identity
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 _MARGIN_S: Final = 0.1
@@ -151,9 +151,47 @@ class StreamCall(Call, Protocol):
         """Send a response; return when there is room for another. Raises Refusal (SLOW_READER)."""
 
 
-UnaryMethod: TypeAlias = Callable[[bytes, Call], Awaitable[bytes]]
-ServerStreamMethod: TypeAlias = Callable[[bytes, StreamCall], Awaitable[None]]
-BidirectionalMethod: TypeAlias = Callable[[StreamCall], Awaitable[None]]
+# Takes the request (empty if requests are streamed) and a Call; for a stream, a StreamCall and returns None.
+Handler: TypeAlias = Callable[[bytes, Any], Awaitable[bytes | None]]
+# Performs a write on the leader within the given seconds, and returns the response.
+Apply: TypeAlias = Callable[[float], Awaitable[bytes]]
+
+_Function = TypeVar("_Function", bound=Callable[..., Awaitable[bytes | None]])
+
+
+class WriteRouter(Protocol):
+    """Runs a request on the leader. See node/peers/router.py."""
+
+    async def submit(
+        self, method: Method, raw: bytes, call: Call, apply: Apply, timeout_s: float | None = None
+    ) -> bytes:
+        """Return the result of `apply` if this node leads, or else the leader's response to `raw`.
+
+        `timeout_s` defaults to `limits.produce_timeout`; the caller's deadline may shorten it.
+        """
+
+    async def relay(self, method: str, call: StreamCall, connect_s: float) -> bool:
+        """Connect a stream with the leader until it ends; return False at once if this node leads."""
+
+
+def handles(method: Method) -> Callable[[_Function], _Function]:
+    """Mark a function of a service as the handler of an RPC method. The function is not wrapped."""
+
+    def mark(function: _Function) -> _Function:
+        vars(function)["handles"] = method
+        return function
+
+    return mark
+
+
+def handlers_of(*services: object) -> dict[Method, Handler]:
+    """Return the marked functions of the services, bound."""
+    return {
+        function.handles: getattr(service, name)
+        for service in services
+        for name, function in vars(type(service)).items()
+        if hasattr(function, "handles")
+    }
 
 
 def without_margin(remaining_s: float) -> float:

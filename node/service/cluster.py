@@ -17,11 +17,11 @@ from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
-from quorumlog.node.service.call import Call, parse
+from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.figures import FigureService
 from quorumlog.node.service.rights import audit_request
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import OutcomeUnknown
 
@@ -68,6 +68,7 @@ class ClusterService:
         self._look_for = look_for
         self._newcomer = "", 0.0  # the node that was added last through this one, and when
 
+    @handles(Method.STATUS)
     async def status(self, raw: bytes, call: Call) -> bytes:
         """Describe this node, and every other that responds in time."""
         request = parse(service_pb2.StatusRequest, raw)
@@ -80,6 +81,7 @@ class ClusterService:
             self._figures.fill(response.figures, call.caller)
         return response.SerializeToString()
 
+    @handles(Method.ADD_MEMBER)
     async def add_member(self, raw: bytes, call: Call) -> bytes:
         """Add a node; return when it is a full member."""
         request = parse(service_pb2.AddMemberRequest, raw)
@@ -103,7 +105,7 @@ class ClusterService:
             raise Refusal(Reason.MEMBERSHIP_REFUSED, problem)
 
         timeout_s = _seconds(request.timeout_ms, _CHANGE_S, _CHANGE_S_MAX)
-        return await self._submit("AddMember", raw, call, timeout_s, apply)
+        return await self._router.submit(Method.ADD_MEMBER, raw, call, apply, timeout_s)
 
     def _is_stranger(self, node_id: str) -> bool:
         """Return True if the node that was added last is late, and never had a session with this leader."""
@@ -112,6 +114,7 @@ class ClusterService:
         is_late = added == node_id and time.monotonic() - added_s >= _SESSION_S
         return is_late and peer is not None and peer.client_address is None
 
+    @handles(Method.REMOVE_MEMBER)
     async def remove_member(self, raw: bytes, call: Call) -> bytes:
         """Remove a node; return when that is committed."""
         request = parse(service_pb2.RemoveMemberRequest, raw)
@@ -122,8 +125,9 @@ class ClusterService:
             return self._members(await self._consensus.remove_member(request.node_id, left_s))
 
         timeout_s = _seconds(request.timeout_ms, _CHANGE_S, _CHANGE_S_MAX)
-        return await self._submit("RemoveMember", raw, call, timeout_s, apply)
+        return await self._router.submit(Method.REMOVE_MEMBER, raw, call, apply, timeout_s)
 
+    @handles(Method.SET_MEMBER_ADDRESS)
     async def set_member_address(self, raw: bytes, call: Call) -> bytes:
         """Change a member's peer address; return when that is committed."""
         request = parse(service_pb2.SetMemberAddressRequest, raw)
@@ -142,7 +146,7 @@ class ClusterService:
             return self._members(await self._consensus.set_member_address(node_id, address, left_s / 2))
 
         timeout_s = _seconds(request.timeout_ms, _CHANGE_S, _CHANGE_S_MAX)
-        return await self._submit("SetMemberAddress", raw, call, timeout_s, apply)
+        return await self._router.submit(Method.SET_MEMBER_ADDRESS, raw, call, apply, timeout_s)
 
     async def _configured_addresses(self, left_s: float) -> dict[str, str]:
         """Return the peer address in the configuration of each node that responds."""
@@ -166,6 +170,7 @@ class ClusterService:
                 return f"{name} has moved from {member.peer_address} to {configured}: {advice}"
         return ""
 
+    @handles(Method.TRANSFER_LEADERSHIP)
     async def transfer_leadership(self, raw: bytes, call: Call) -> bytes:
         """Hand leadership over; return when the other node leads."""
         request = parse(service_pb2.TransferLeadershipRequest, raw)
@@ -184,8 +189,9 @@ class ClusterService:
             ).SerializeToString()
 
         timeout_s = _seconds(request.timeout_ms, _TRANSFER_S, _TRANSFER_S_MAX)
-        return await self._submit("TransferLeadership", raw, call, timeout_s, apply)
+        return await self._router.submit(Method.TRANSFER_LEADERSHIP, raw, call, apply, timeout_s)
 
+    @handles(Method.CHECK_STOP)
     async def check_stop(self, raw: bytes, call: Call) -> bytes:
         """Return whether the cluster would go on without a node."""
         request = parse(service_pb2.CheckStopRequest, raw)
@@ -201,18 +207,7 @@ class ClusterService:
                 await leadership.confirm(left_s)
             return service_pb2.CheckStopResponse(safe=safe, reason=reason).SerializeToString()
 
-        return await self._submit("CheckStop", raw, call, self._config.limits.produce_timeout_s, apply)
-
-    async def _submit(
-        self,
-        method: str,
-        raw: bytes,
-        call: Call,
-        timeout_s: float,
-        apply: Callable[[float], Awaitable[bytes]],
-    ) -> bytes:
-        left_s = call.time_left_s(timeout_s)
-        return await self._router.submit(Write(f"/quorumlog.v1.Cluster/{method}", raw, call, left_s, apply))
+        return await self._router.submit(Method.CHECK_STOP, raw, call, apply)
 
     async def _check_known(self, node_id: str, left_s: float) -> None:
         """Raise Refusal if no member has this name, as far as changes are committed.

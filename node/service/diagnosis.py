@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from quorumlog.node.logs.output import recent
-from quorumlog.node.service.call import Call, parse
+from quorumlog.node.service.call import Call, handles, parse
 from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
 
 FILES_MAX: Final = 10_000
 
@@ -22,6 +23,7 @@ class DiagnosisService:
         """`data`: the node's directory."""
         self._data = data
 
+    @handles(Method.DIAGNOSE)
     async def describe(self, raw: bytes, _call: Call) -> bytes:
         """Return the last lines of this process's log, its files, and what it runs on."""
         parse(service_pb2.DiagnoseRequest, raw)

@@ -12,9 +12,10 @@ from bisect import bisect_left, bisect_right
 from itertools import pairwise
 
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.call import StreamCall, parse
+from quorumlog.node.service.call import StreamCall, handles, parse
 from quorumlog.proto import service_pb2
 from quorumlog.proto.checksum import crc32c
+from quorumlog.proto.methods import Method
 from quorumlog.storage.errors import Damaged, OutOfLog
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
@@ -35,6 +36,7 @@ class SegmentChecksums:
         self._log = raft_group.log
         self._turn = asyncio.Lock()
 
+    @handles(Method.SUM_SEGMENTS)
     async def sum_segments(self, raw: bytes, call: StreamCall) -> None:
         """Write a SegmentSum for every sealed and applied segment, oldest first, and for a part of one."""
         request = parse(service_pb2.SumSegmentsRequest, raw)

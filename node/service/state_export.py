@@ -7,8 +7,9 @@ from typing import Final
 
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.call import StreamCall, deadline_of, parse
+from quorumlog.node.service.call import StreamCall, deadline_of, handles, parse
 from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
 
 PIECE_BYTES: Final = 1 << 20
 
@@ -22,6 +23,7 @@ class StateExport:
         self._consensus = raft_group.consensus
         self._leases = raft_group.backup_leases
 
+    @handles(Method.READ_STATE)
     async def read(self, raw: bytes, call: StreamCall) -> None:
         """Write the state in pieces. It covers all that was acknowledged before the call.
 

@@ -15,7 +15,6 @@ from typing import Final
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.settings import Quota
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.service.call import Call, UnaryMethod
 from quorumlog.proto.identity import AUDITOR
 from quorumlog.proto.reason import Reason
 
@@ -53,16 +52,6 @@ class Throttle:
     def is_active(self) -> bool:
         """Are there any quotas?"""
         return bool(self._machine.quotas)
-
-    def limited(self, method: UnaryMethod) -> UnaryMethod:
-        """Return a method that counts its calls."""
-
-        async def call_it(raw: bytes, call: Call) -> bytes:
-            if self.is_active:
-                await self.allow(call.owner, ASKING, 1)
-            return await method(raw, call)
-
-        return call_it
 
     async def wait(self, owner: str, kind: str, size: int) -> int:
         """Return when the owner may write or read so much: after so many ms."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from quorumlog.node.logs.audit import audit
@@ -15,16 +15,16 @@ from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.raft_group.session import RAFT_GROUP, raft_index_after, token_at
-from quorumlog.node.service.call import Call, deadline_of, parse
+from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.dead_bytes import dead_bytes
 from quorumlog.node.service.redaction import offsets_to_redact
 from quorumlog.node.service.rights import require_changeable, require_topic
 from quorumlog.node.service.slices import Slices
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.identity import AUDIT_TOPIC
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 
@@ -36,9 +36,7 @@ _DESCRIBE_US = 15  # for a topic, without its partitions
 class TopicService:
     """The leader does changes; every node answers the rest from its own state."""
 
-    def __init__(
-        self, raft_group: RaftGroup, router: WriteRouter, write_timeout_s: float, *, is_auditing: bool
-    ) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter, *, is_auditing: bool) -> None:
         """`is_auditing`: this node writes the audit topic, so it may not be deleted."""
         self._is_auditing = is_auditing
         self._raft_group = raft_group
@@ -47,8 +45,8 @@ class TopicService:
         self._reader = raft_group.reader
         self._freshness = raft_group.freshness
         self._router = router
-        self._write_timeout_s = write_timeout_s
 
+    @handles(Method.CREATE_TOPIC)
     async def create(self, raw: bytes, call: Call) -> bytes:
         """Create a topic and describe it."""
         request = parse(service_pb2.CreateTopicRequest, raw)
@@ -69,8 +67,9 @@ class TopicService:
             described = describe(topic) if topic is not None else _empty(request, created.topic_id)
             return self._answer(described, committed.index)
 
-        return await self._submit("CreateTopic", raw, call, apply)
+        return await self._router.submit(Method.CREATE_TOPIC, raw, call, apply)
 
+    @handles(Method.CONFIGURE_TOPIC)
     async def configure(self, raw: bytes, call: Call) -> bytes:
         """Change the limits of a topic, and describe it."""
         request = parse(service_pb2.ConfigureTopicRequest, raw)
@@ -85,8 +84,9 @@ class TopicService:
             changed = entry_pb2.ConfigureTopic(topic_id=topic.topic_id, settings=request.settings)
             return entry_pb2.Operation(configure_topic=changed)
 
-        return await self._change("ConfigureTopic", request.name, raw, call, change)
+        return await self._change(Method.CONFIGURE_TOPIC, request.name, raw, call, change)
 
+    @handles(Method.ADD_PARTITIONS)
     async def add_partitions(self, raw: bytes, call: Call) -> bytes:
         """Give a topic more partitions, and describe it."""
         request = parse(service_pb2.AddPartitionsRequest, raw)
@@ -97,8 +97,9 @@ class TopicService:
             )
             return entry_pb2.Operation(add_partitions=added)
 
-        return await self._change("AddPartitions", request.name, raw, call, change)
+        return await self._change(Method.ADD_PARTITIONS, request.name, raw, call, change)
 
+    @handles(Method.TRIM_TOPIC)
     async def trim(self, raw: bytes, call: Call) -> bytes:
         """Delete the records before some offsets, and describe the topic."""
         request = parse(service_pb2.TrimTopicRequest, raw)
@@ -112,8 +113,9 @@ class TopicService:
             start = entry_pb2.TopicStart(topic_id=topic.topic_id, start_offsets=starts)
             return entry_pb2.Operation(move_starts=entry_pb2.MoveStarts(topics=[start]))
 
-        return await self._change("TrimTopic", request.name, raw, call, change)
+        return await self._change(Method.TRIM_TOPIC, request.name, raw, call, change)
 
+    @handles(Method.REDACT)
     async def redact(self, raw: bytes, call: Call) -> bytes:
         """Hide records for good, and describe the topic."""
         request = parse(service_pb2.RedactRequest, raw)
@@ -143,10 +145,15 @@ class TopicService:
                 index = committed.index
             return self._answer(self._describe(topic), index)
 
-        return await self._submit("Redact", raw, call, apply)
+        return await self._router.submit(Method.REDACT, raw, call, apply)
 
     async def _change(
-        self, method: str, name: str, raw: bytes, call: Call, change: Callable[[Topic], entry_pb2.Operation]
+        self,
+        method: Method,
+        name: str,
+        raw: bytes,
+        call: Call,
+        change: Callable[[Topic], entry_pb2.Operation],
     ) -> bytes:
         """Replicate a change of a topic that exists, and describe the topic."""
         call.caller.require(name)
@@ -159,8 +166,9 @@ class TopicService:
             committed, _ = await run_alone(self._raft_group, change(topic), left_s)
             return self._answer(self._describe(topic), committed.index)
 
-        return await self._submit(method, raw, call, apply)
+        return await self._router.submit(method, raw, call, apply)
 
+    @handles(Method.DELETE_TOPIC)
     async def delete(self, raw: bytes, call: Call) -> bytes:
         """Delete a topic and describe it as it was."""
         request = parse(service_pb2.DeleteTopicRequest, raw)
@@ -176,8 +184,9 @@ class TopicService:
             assert isinstance(deleted, TopicDeleted), f"the result of a deletion is not {deleted!r}"
             return self._answer(described, committed.index)
 
-        return await self._submit("DeleteTopic", raw, call, apply)
+        return await self._router.submit(Method.DELETE_TOPIC, raw, call, apply)
 
+    @handles(Method.DESCRIBE_TOPIC)
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """Describe a topic as this node has it."""
         request = parse(service_pb2.DescribeTopicRequest, raw)
@@ -206,6 +215,7 @@ class TopicService:
         await self._freshness.reached(service_pb2.CONSISTENCY_COMMITTED, 0, deadline)
         return await self._freshness.found(look, deadline)
 
+    @handles(Method.LIST_TOPICS)
     async def list(self, raw: bytes, call: Call) -> bytes:
         """Describe all topics as this node has them."""
         request = parse(service_pb2.ListTopicsRequest, raw)
@@ -220,6 +230,7 @@ class TopicService:
             topics=topics, token=token_at(self._machine, applied_index), applied_index=applied_index
         ).SerializeToString()
 
+    @handles(Method.MEASURE_TOPIC)
     async def measure(self, raw: bytes, call: Call) -> bytes:
         """Return how much of a topic this node stores, and from when to when."""
         request = parse(service_pb2.MeasureTopicRequest, raw)
@@ -252,12 +263,6 @@ class TopicService:
     def _answer(self, topic: service_pb2.TopicDescription, raft_index: int) -> bytes:
         token = token_at(self._machine, raft_index)
         return service_pb2.TopicResponse(topic=topic, token=token, raft_index=raft_index).SerializeToString()
-
-    async def _submit(
-        self, method: str, raw: bytes, call: Call, apply: Callable[[float], Awaitable[bytes]]
-    ) -> bytes:
-        timeout_s = call.time_left_s(self._write_timeout_s)
-        return await self._router.submit(Write(f"/quorumlog.v1.Topics/{method}", raw, call, timeout_s, apply))
 
 
 def describe(topic: Topic, archived: ArchivedTopic | None = None) -> service_pb2.TopicDescription:

@@ -7,21 +7,20 @@ from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.service.call import Call, parse
-from quorumlog.node.service.write import Write, WriteRouter
+from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 
 class UpgradeService:
     """See the module."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, write_timeout_s: float) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
         self._router = router
-        self._write_timeout_s = write_timeout_s
 
+    @handles(Method.UPGRADE)
     async def upgrade(self, raw: bytes, call: Call) -> bytes:
         """Raise the level as far as asked, or as all members can follow."""
         request = parse(service_pb2.UpgradeRequest, raw)
@@ -35,9 +34,7 @@ class UpgradeService:
                 level = await self._set(level, left_s / 2)
             return service_pb2.UpgradeResponse(feature_level=level, before=before).SerializeToString()
 
-        timeout_s = request.timeout_ms / 1000 if request.timeout_ms else self._write_timeout_s
-        await_s = call.time_left_s(timeout_s)
-        return await self._router.submit(Write(Method.UPGRADE, raw, call, await_s, apply))
+        return await self._router.submit(Method.UPGRADE, raw, call, apply, request.timeout_ms / 1000 or None)
 
     async def _set(self, level: int, left_s: float) -> int:
         setting = entry_pb2.SetFeatureLevel(level=level)

@@ -12,7 +12,8 @@ from opentelemetry.trace import Span, SpanKind, Status, StatusCode, TracerProvid
 from quorumlog.node.tracing.append_spans import AppendSpans
 from quorumlog.node.tracing.forward_spans import ForwardSpans
 from quorumlog.node.tracing.parents import parents_in, trace_of
-from quorumlog.proto.protocol import SPAN_SCHEMA, Method
+from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import SPAN_SCHEMA
 from quorumlog.proto.service_pb2 import ProduceRequest, RequestTraces, TransactRequest
 
 

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from quorumlog.node.config.node_config import Config, Endpoint
-from quorumlog.node.observe.call_stats import Calls
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Access, Certified
@@ -17,7 +16,7 @@ from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.logins import Logins
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseBudget
-from quorumlog.node.service.services import Services
+from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.wire.connection import NodeConnection
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.network.acceptor import Acceptor
@@ -38,20 +37,17 @@ class WireFront:
     def __init__(
         self,
         config: Config,
-        services: Services,
+        runner: CallRunner,
         budget: ResponseBudget,
         statuses: Statuses,
-        calls: Calls,
         grants: Grants,
         certificates: Certificates | None,
     ) -> None:
         assert config.wire is not None, "build makes this front only if it is set"
         self.node_id = config.node_id
         self.address = ""  # where it listens
-        self.services = services
-        self.unary = services.unary
+        self.runner = runner
         self.budget = budget
-        self.calls = calls
         self.logins: Logins | None = None  # None: every client needs a certificate
         self._endpoint: Endpoint = config.wire
         self._limits = config.limits

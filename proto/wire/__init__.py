@@ -1,6 +1,6 @@
 """The fast wire: the messages and methods that gRPC has, in frames over one connection.
 
-    frames.py      Kind, METHODS, Splitter: what the bytes mean
+    frames.py      Kind, Splitter: what the bytes mean
     connection.py  WireConnection: frames in and out, on either side
     stream.py      Stream: messages both ways, within windows
 

@@ -14,7 +14,7 @@ import struct
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, Method
+from quorumlog.proto.protocol import MESSAGE_BYTES_MAX
 
 VERSION: Final = 1
 HEADER: Final = struct.Struct("<IBI")
@@ -42,59 +42,6 @@ class Kind(IntEnum):
     LEADER = 11  # node: id and address of the leader that it knows, whenever that is another one
     PING = 12  # client: are you there?
     PONG = 13  # node
-
-
-# The numbers of the methods: their places here. New ones go to the end.
-_NUMBERED: Final = (
-    Method.PRODUCE,
-    Method.PRODUCE_STREAM,
-    Method.FETCH,
-    Method.CONSUME,
-    Method.LIST_OFFSETS,
-    Method.TRANSACT,
-    Method.OPEN_PRODUCER,
-    Method.CREATE_TOPIC,
-    Method.DELETE_TOPIC,
-    Method.DESCRIBE_TOPIC,
-    Method.LIST_TOPICS,
-    Method.MEASURE_TOPIC,
-    Method.JOIN_GROUP,
-    Method.COMMIT_OFFSETS,
-    Method.SEEK_GROUP,
-    Method.CONFIGURE_GROUP,
-    Method.DELETE_GROUP,
-    Method.DESCRIBE_GROUP,
-    Method.OPEN_DELAYS,
-    Method.INSPECT_QUEUE,
-    Method.LIST_GROUPS,
-    Method.STATUS,
-    Method.LIST_QUOTAS,
-    Method.SET_QUOTA,
-    Method.SET_SETTING,
-    Method.DESCRIBE_SETTINGS,
-    Method.ADD_MEMBER,
-    Method.REMOVE_MEMBER,
-    Method.TRANSFER_LEADERSHIP,
-    Method.CHECK_STOP,
-    Method.UPGRADE,
-    Method.LIST_PRODUCERS,
-    Method.FORGET_PRODUCER,
-    Method.SUM_SEGMENTS,
-    Method.CONFIGURE_TOPIC,
-    Method.ADD_PARTITIONS,
-    Method.TRIM_TOPIC,
-    Method.READ_STATE,
-    Method.REDACT,
-    Method.CHANGE_ACCESS,
-    Method.DESCRIBE_ACCESS,
-    Method.CHECK_ACCESS,
-    Method.DIAGNOSE,
-    Method.USE_KEY,
-    Method.SET_SYNC_POLICY,
-    Method.SET_MEMBER_ADDRESS,
-)
-METHODS: Final = {number: str(method) for number, method in enumerate(_NUMBERED)}
-NUMBERS: Final = {method: number for number, method in METHODS.items()}
 
 
 class BadFrame(Exception):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -11,17 +11,19 @@ from typing import Final
 from grpc_health.v1 import health_pb2
 
 from quorumlog.node.config.parse import Address
+from quorumlog.node.machine.result import Refused
 from quorumlog.node.node import Front
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.service.call import ANYONE, Call, UnaryMethod, parse, without_margin
+from quorumlog.node.service.call import ANYONE, parse, without_margin
 from quorumlog.node.service.health import ABILITIES, READS
+from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import BY_PATH, Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 
@@ -31,30 +33,21 @@ _SHARE_BYTES: Final = 8 * 1024 * 1024
 _DISMISS_S: Final = 10.0  # one sync of the log
 
 _HEALTH: Final = "/grpc.health.v1.Health/Check"
-_READING: Final = frozenset(
-    {
-        _HEALTH,
-        *(Method.FETCH, Method.CONSUME, Method.LIST_OFFSETS),
-        *(Method.DESCRIBE_TOPIC, Method.LIST_TOPICS, Method.MEASURE_TOPIC),
-        *(Method.DESCRIBE_GROUP, Method.INSPECT_QUEUE, Method.LIST_GROUPS),
-        *(Method.STATUS, Method.DIAGNOSE, Method.CHECK_STOP, Method.SUM_SEGMENTS, Method.READ_STATE),
-        *(Method.LIST_QUOTAS, Method.LIST_PRODUCERS, Method.DESCRIBE_SETTINGS),
-        *(Method.DESCRIBE_ACCESS, Method.CHECK_ACCESS),
-    }
-)
 _READ_ONLY: Final = "a backup is read-only; to write or to join a group, use `quorumlog restore --to DIR`"
 
 Cluster = tuple[str | None, bytes | None]  # name and birth id that a caller expects; None: any
 
 
 class LocalCall:
-    """See Call, which describes the methods."""
+    """See ListenerCall, which describes the methods."""
 
     caller: Final = ANYONE
     may_forward: Final = True
     owner: Final = "embedded"  # there is no one else
 
-    def __init__(self, timeout_s: float | None = None) -> None:
+    def __init__(self, front: LocalFront, cluster: Cluster, timeout_s: float | None = None) -> None:
+        self._front = front
+        self._cluster = cluster
         self._until_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
 
     def time_left_s(self, default_s: float) -> float:
@@ -71,6 +64,22 @@ class LocalCall:
     async def reserve(self, size: int) -> None:
         """See Call: there is always room."""
 
+    def admit(self, method: Method, request: bytes) -> None:
+        """See ListenerCall."""
+        if self._front.is_read_only and not method.is_read_only:
+            raise Refusal(Reason.BAD_REQUEST, _READ_ONLY)
+        self._front.runner().admit(*self._cluster)
+
+    async def respond(self, response: bytes | None) -> None:
+        """See ListenerCall: the runner returns the response."""
+
+    async def refuse(self, refused: Refused) -> None:
+        """See ListenerCall."""
+        raise Refusal.of(refused)
+
+    def close(self) -> None:
+        """See ListenerCall: the call holds nothing."""
+
 
 class LocalFront:
     """See the module; the node knows it as Entrance and Front. Used on one event loop.
@@ -84,9 +93,8 @@ class LocalFront:
         self.address = address
         self.is_read_only = False
         self.failure: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
-        self._services: Services | None = None
+        self._runner: CallRunner | None = None
         self._raft_group: RaftGroup | None = None
-        self._unary: Mapping[str, UnaryMethod] = {}
         self._running: set[Callable[[], None]] = set()  # each ends a call under way
         self._left = Signal()
         self._refusal: Refusal | None = Refusal(Reason.SHUTTING_DOWN, "the log is not open yet")
@@ -96,8 +104,7 @@ class LocalFront:
     def fronts(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> Sequence[Front]:
         """See node.Entrance."""
         self._raft_group = raft_group
-        self._services = services
-        self._unary = {**services.unary, _HEALTH: self._check_health}
+        self._runner = services.runner
         return (self,)
 
     async def start(self) -> None:
@@ -135,7 +142,7 @@ class LocalFront:
             await self._left.wait(self._left.count, left_s)
         self.end_calls()
         # They hold the node, and the node holds its files and this.
-        self._services, self._raft_group, self._unary = None, None, {}
+        self._runner = self._raft_group = None
 
     def fail(self, exit_code: int, why: str) -> None:
         """The log has stopped for good: refuse all calls, those under way too."""
@@ -150,15 +157,18 @@ class LocalFront:
 
     # The client's side
 
-    async def call(self, method: str, raw: bytes, timeout_s: float, cluster: Cluster) -> bytes:
-        """Return the response. Raises TimeoutError, or the service's error."""
-        self.admit(method, cluster)
+    async def call(self, path: str, raw: bytes, timeout_s: float, cluster: Cluster) -> bytes:
+        """Return the response. Raises TimeoutError, Refusal."""
+        runner = self.runner()
+        if path == _HEALTH:
+            runner.admit(*cluster)
+            return self._check_health(raw)
         try:
             async with asyncio.timeout(timeout_s) as scope:
                 end = partial(_expire, scope)
                 self.enter(end)
                 try:
-                    return await self._unary[method](raw, LocalCall(timeout_s))
+                    return await runner.run(BY_PATH[path], raw, LocalCall(self, cluster, timeout_s)) or b""
                 finally:
                     self.leave(end)
         except TimeoutError:
@@ -166,15 +176,12 @@ class LocalFront:
                 raise self._refusal from None
             raise
 
-    def admit(self, method: str, cluster: Cluster) -> Services:
-        """Return the services. Raises Refusal if they take no such call now, or this is another cluster."""
+    def runner(self) -> CallRunner:
+        """Return the node's call runner. Raises Refusal unless the log is open."""
         if self._refusal is not None:
             raise self._refusal
-        if self.is_read_only and method not in _READING:
-            raise Refusal(Reason.BAD_REQUEST, _READ_ONLY)
-        assert self._services is not None, "a node attaches them before it serves"
-        self._services.gate.admit(*cluster)
-        return self._services
+        assert self._runner is not None, "a node attaches it before it serves"
+        return self._runner
 
     def enter(self, end: Callable[[], None]) -> None:
         """Count a call as under way; `end` ends it when the log fails or closes."""
@@ -190,12 +197,12 @@ class LocalFront:
         return self._refusal or Refusal(Reason.SHUTTING_DOWN, "the client was closed")
 
     def leader(self) -> tuple[str, str] | None:
-        """See CallGate."""
-        return self._services.gate.leader() if self._services is not None else None
+        """See CallRunner."""
+        return self._runner.leader() if self._runner is not None else None
 
-    async def _check_health(self, raw: bytes, call: Call) -> bytes:
+    def _check_health(self, raw: bytes) -> bytes:
         service = parse(health_pb2.HealthCheckRequest, raw).service
-        assert self._raft_group is not None, "admit comes first"
+        assert self._raft_group is not None, "the log is open"
         if service in READS:
             serves = True
         elif service in ABILITIES:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 from google.protobuf.message import Message
@@ -15,7 +14,7 @@ from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.embedded.front import Cluster, LocalFront
 from quorumlog.embedded.stream import LocalStream, refusal_for
 from quorumlog.proto import service_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import BY_PATH, Method
 
 
 class LocalLink:
@@ -51,11 +50,8 @@ class LocalLink:
     def open_consume(self, target: Target, request: Message) -> LocalStream:
         """See Link."""
         method, decode = STREAMS[request.DESCRIPTOR.full_name]
-        front, raw = self._open_front(), request.SerializeToString()
-        admit = partial(front.admit, method, self._cluster)
-        return LocalStream(
-            front, target.address, lambda call: admit().server_stream[method](raw, call), decode
-        )
+        raw = request.SerializeToString()
+        return LocalStream(self._open_front(), self._cluster, target.address, BY_PATH[method], raw, decode)
 
     def open_produce(self, target: Target) -> LocalStream:
         """See Link."""
@@ -66,9 +62,7 @@ class LocalLink:
         return self._open_both_ways(target, Method.JOIN_GROUP, service_pb2.GroupMessage.FromString)
 
     def _open_both_ways(self, target: Target, method: Method, decode: Callable[[bytes], Any]) -> LocalStream:
-        front = self._open_front()
-        admit = partial(front.admit, method, self._cluster)
-        return LocalStream(front, target.address, lambda call: admit().bidirectional[method](call), decode)
+        return LocalStream(self._open_front(), self._cluster, target.address, method, b"", decode)
 
     async def close(self) -> None:
         """See Link."""

@@ -6,7 +6,7 @@ import pytest
 
 import quorumlog.client
 from quorumlog.node.config.settings import SETTINGS
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 from tests.command.test_snapshots import COMMANDS
 from tests.docs.pages import DOCS, TOP, name_of, pages
 

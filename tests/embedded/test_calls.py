@@ -24,7 +24,9 @@ from quorumlog.node.config.parse import Address
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, StreamCall
 from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
+from tests.support.fake_wire import runner_of
 
 TARGET = Target("in-process:1", no_forward=False)
 
@@ -38,18 +40,14 @@ class World:
         self.front = LocalFront(Address("in-process", 1))
         self.link = LocalLink()
         self.link.front = self.front
-        services: Any = SimpleNamespace(
-            gate=SimpleNamespace(
-                admit=lambda cluster, cluster_id: None, leader=lambda: ("n1", "in-process:1")
-            ),
-            unary={
-                "/quorumlog.v1.Topics/ListTopics": self.list,
-                "/quorumlog.v1.Topics/DeleteTopic": self.refuse,
-                "/quorumlog.v1.Log/Fetch": self.sleep,
-            },
-            server_stream={"/quorumlog.v1.Log/Consume": self.count},
-            bidirectional={"/quorumlog.v1.Log/ProduceStream": self.talk},
-        )
+        handlers = {
+            Method.LIST_TOPICS: self.list,
+            Method.DELETE_TOPIC: self.refuse,
+            Method.FETCH: self.sleep,
+            Method.CONSUME: self.count,
+            Method.PRODUCE_STREAM: self.talk,
+        }
+        services: Any = SimpleNamespace(runner=runner_of(handlers, ("n1", "in-process:1")))
         self.front.fronts(SimpleNamespace(consensus=None), services, SimpleNamespace())  # type: ignore[arg-type]
 
     async def list(self, raw: bytes, call: Call) -> bytes:
@@ -72,7 +70,7 @@ class World:
             await call.write(service_pb2.FetchResponse(high_watermark=number).SerializeToString())
             self.written.append(number)
 
-    async def talk(self, call: StreamCall) -> None:
+    async def talk(self, raw: bytes, call: StreamCall) -> None:
         await call.accept()
         while (message := await call.read()) is not None:
             await call.write(service_pb2.ProduceResponse(correlation=len(message)).SerializeToString())

@@ -21,8 +21,9 @@ from quorumlog.node.grpc.guard import Guard
 from quorumlog.node.peers.forwarding import CALLER
 from quorumlog.node.security import grants as grants_module
 from quorumlog.node.security.grants import Grants
-from quorumlog.node.security.permissions import PERMISSIONS, Scope
+from quorumlog.node.security.permissions import PERMISSIONS
 from quorumlog.proto import service_pb2, service_pb2_grpc
+from quorumlog.proto.methods import Scope
 from tests.node.conftest import StartNode
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, until

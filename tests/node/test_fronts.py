@@ -64,13 +64,10 @@ async def serve(services: Services, reader: asyncio.StreamReader, writer: asynci
         call = LineCall(reader, writer)
         method, request = json.loads(line)
         try:
-            services.gate.admit()
-            if method in services.unary:
-                await call.write(await services.unary[method](bytes.fromhex(request), call))
-            elif method in services.server_stream:
-                await services.server_stream[method](bytes.fromhex(request), call)
-            else:
-                await services.bidirectional[method](call)
+            services.runner.admit()
+            response = await services.runner.handlers[method](bytes.fromhex(request), call)
+            if response is not None:
+                await call.write(response)
         except Exception as error:  # noqa: BLE001 - the boundary: refused_for knows each
             refused = refused_for(error)
             call.say("refused", refused.reason, refused.message)

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from quorumlog.node.machine.settings import Quota
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.service.throttle import ASKING, READING, WRITING, Throttle
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 
@@ -103,11 +106,12 @@ def test_requests_are_counted_and_waits_are_told() -> None:
         async def ask(raw: bytes, call: Any) -> bytes:
             return raw
 
-        limited = throttle.limited(ask)
-        call: Any = SimpleNamespace(owner="billing-1")
+        raft_group: Any = SimpleNamespace(consensus=None, machine=machine)
+        runner = CallRunner(raft_group, "", {Method.FETCH: ask}, throttle)
+        call = Mock(owner="billing-1", respond=AsyncMock())
         began_s = asyncio.get_running_loop().time()
         for _ in range(7):
-            assert await limited(b"x", call) == b"x"
+            assert await runner.run(Method.FETCH, b"x", call) == b"x"
         waited_s = asyncio.get_running_loop().time() - began_s
         assert waited_s == pytest.approx(2.0, abs=0.1), "the first second is free"
         assert throttle.held_s["billing-*", ASKING] == pytest.approx(waited_s, abs=0.01)

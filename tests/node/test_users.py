@@ -36,8 +36,9 @@ from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.login import scram
 from quorumlog.proto.login.authorization import basic
-from quorumlog.proto.protocol import CALLER, Method
-from quorumlog.proto.wire.frames import NUMBERS, Kind
+from quorumlog.proto.methods import BY_NUMBER, Method
+from quorumlog.proto.protocol import CALLER
+from quorumlog.proto.wire.frames import Kind
 from tests.node.conftest import StartNode
 from tests.node.test_access import EVERYBODY, MATRIX, METHODS, TABLE, tls_settings
 from tests.support.certificates import TestAuthority
@@ -131,7 +132,7 @@ async def test_users_have_the_matrix_of_certificates_on_both_wires(
         for who in EVERYBODY - {"node"}:
             await admin.set_password(who, PASSWORD)
             fast = await wire(node, who)
-            for method, number in NUMBERS.items():
+            for number, method in BY_NUMBER.items():
                 expected = CODE.INVALID_ARGUMENT if who in MATRIX[method] else CODE.PERMISSION_DENIED
                 assert await code_of(opened, method, signed(who)) is expected, (who, method)
                 kind = Kind.OPEN if METHODS[method].server_streaming else Kind.CALL
@@ -160,7 +161,7 @@ async def test_a_user_without_grants_may_do_nothing_in_a_cluster_without_any(
     node: LocalNode, ops: AsyncClient
 ) -> None:
     async with channel(node) as opened:
-        for method in NUMBERS.keys() - {Method.CHECK_ACCESS}:
+        for method in set(Method) - {Method.CHECK_ACCESS}:
             assert await code_of(opened, method, signed("alice")) is CODE.PERMISSION_DENIED, method
         as_ops = (*signed("alice"), (CALLER, b"ops"))
         assert await code_of(opened, Method.CHECK_ACCESS, as_ops) is CODE.PERMISSION_DENIED

@@ -18,8 +18,9 @@ from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.node.service import response_budget
 from quorumlog.node.wire import connection as module
 from quorumlog.proto import service_pb2
-from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, MIB, Method
-from quorumlog.proto.wire.frames import CALL_HEADER, HEADER, METHODS, NUMBERS, ROOM, Frame, Kind
+from quorumlog.proto.methods import BY_NUMBER, Method
+from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, MIB
+from quorumlog.proto.wire.frames import CALL_HEADER, HEADER, ROOM, Frame, Kind
 from quorumlog.proto.wire.stream import WINDOW_BYTES
 from tests.node.conftest import StartNode
 from tests.node.test_access import MATRIX, ROLES, TABLE, shown_by, tls_settings
@@ -62,14 +63,12 @@ async def wire(node: LocalNode, connect: Connect) -> RawWire:
     return await connect(node.wire.address)
 
 
-def test_each_method_of_the_services_has_a_number() -> None:
-    assert set(NUMBERS) == {name for name in MATRIX if name.startswith("/quorumlog.")}
-    assert len(METHODS) == len(NUMBERS)
-
-
 def test_the_page_names_the_number_of_each_method() -> None:
     page = " ".join(Path("docs/wire.md").read_text().split())
-    assert ", ".join(f"{number} {method.rpartition('/')[2]}" for number, method in METHODS.items()) in page
+    assert (
+        ", ".join(f"{number} {method.rpartition('/')[2]}" for number, method in sorted(BY_NUMBER.items()))
+        in page
+    )
 
 
 async def test_responses_come_in_any_order(node: LocalNode, wire: RawWire) -> None:
@@ -156,7 +155,7 @@ async def test_random_bytes_harm_no_one(node: LocalNode, wire: RawWire, connect:
 
 async def test_a_method_that_the_node_lacks_is_refused_alone(wire: RawWire) -> None:
     for number, (kind, method) in enumerate(
-        [(Kind.CALL, 250), (Kind.OPEN, 250), (Kind.CALL, NUMBERS[Method.CONSUME]), (Kind.OPEN, 0)]
+        [(Kind.CALL, 250), (Kind.OPEN, 250), (Kind.CALL, Method.CONSUME.number), (Kind.OPEN, 0)]
     ):
         wire.send(kind, number, CALL_HEADER.pack(method, 0, 0))
         assert (await wire.failure()).reason == "UNSUPPORTED"
@@ -277,7 +276,7 @@ async def test_each_role_may_call_what_the_matrix_says(
 ) -> None:
     """Row 60."""
     wire = await connect(guarded.wire.address, dialling(shown_by(authority, who)))
-    for number, method in METHODS.items():
+    for number, method in sorted(BY_NUMBER.items()):
         is_stream = SERVICES[method].server_streaming
         request = CALL_HEADER.pack(number, 0, 1000) + b"\xff"  # of no method
         wire.send(Kind.OPEN if is_stream else Kind.CALL, number, request)

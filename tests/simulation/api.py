@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 import grpc
 import grpc.aio
@@ -21,8 +21,9 @@ from quorumlog.client.connection.link import refusal
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.channels import Lent
-from quorumlog.node.service.call import ANYONE, without_margin
+from quorumlog.node.service.call import ANYONE, Handler, without_margin
 from quorumlog.node.service.refusal_table import failure_for, refused_for
+from quorumlog.proto.methods import Method
 from tests.simulation.loop import SimulatedLoop
 
 if TYPE_CHECKING:
@@ -38,31 +39,7 @@ Answer = tuple[bytes | QuorumlogError | None, tuple[str, str] | None]  # None: t
 ACCEPTED: Final = b"accepted"  # no response: a node takes a stream
 
 
-class Served(NamedTuple):
-    """A method of a node's services, and how it takes its requests and gives its responses."""
-
-    method: Callable[..., Coroutine[Any, Any, Any]]
-    takes_stream: bool
-    gives_stream: bool
-
-
-def method_of(process: Any, name: str) -> Served:
-    """Return a method by the last part of its path."""
-    services = process.services
-    tables = (
-        (services.unary, False, False),
-        (services.server_stream, False, True),
-        (services.bidirectional, True, True),
-    )
-    return next(
-        Served(method, takes_stream, gives_stream)
-        for table, takes_stream, gives_stream in tables
-        for path, method in table.items()
-        if path.endswith("/" + name)
-    )
-
-
-STREAMS: Final = frozenset(("ProduceStream", "Consume", "Join"))
+METHODS: Final = {method.short_name: method for method in Method}
 
 
 class SimulatedCall:
@@ -138,7 +115,7 @@ class OpenCall:
         self._severed = False
         self._task: asyncio.Task[None] | None = None
         self._last_request = self._last_answer = 0.0
-        self._is_stream = method in STREAMS
+        self._is_stream = METHODS[method].is_stream
         self._to_node(self._begin, raw)
 
     @property
@@ -173,13 +150,14 @@ class OpenCall:
         if self not in self._calls.open_at(node):
             return  # the connection broke while the process was paused
         self._context.requests = asyncio.Queue()
-        self._task = node.loop.create_task(self._serve(method_of(node.process, self._method), raw))
+        self._task = node.loop.create_task(
+            self._serve(node.process.services.runner.handlers[METHODS[self._method]], raw)
+        )
 
-    async def _serve(self, served: Served, raw: bytes) -> None:
+    async def _serve(self, handler: Handler, raw: bytes) -> None:
         answer: bytes | QuorumlogError | None
         try:
-            request = () if served.takes_stream else (raw,)
-            answer = await served.method(*request, self._context)
+            answer = await handler(raw, self._context)
         except Exception as error:  # noqa: BLE001 (the table knows it, or it is a violation)
             refused = self.refused = refused_for(error)
             if refused.reason.value == "INTERNAL":

@@ -24,7 +24,7 @@ from quorumlog.node.machine.result import CommandResult
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.services import services_of
+from quorumlog.node.service.services import Services
 from quorumlog.raft.base.errors import (
     EXIT_BUG,
     EXIT_DAMAGED,
@@ -146,7 +146,7 @@ class Process:
         self.encryption = raft_group.encryption
         self.encryption.keyring = cluster.keyring
         self.tails = raft_group.tails
-        self.router = Router(raft_group, channels)
+        self.router = Router(raft_group, channels, LIMITS.produce_timeout_s)
         peer = SimpleNamespace(advertised=f"{self.consensus.node_id}:9651")
         log_config = SimpleNamespace(
             clean_bytes_per_s=1,  # in simulated time it does not matter
@@ -156,7 +156,7 @@ class Process:
             data=Path(), limits=LIMITS, cluster="simulated", peer=peer, log=log_config, audit_topic_bytes=None
         )
         statuses = Statuses(raft_group, channels, config, f"{self.consensus.node_id}:{CLIENT_PORT}")
-        self.services = services_of(config, raft_group, self.router, statuses)
+        self.services = Services(config, raft_group, self.router, statuses)
 
 
 class Node:

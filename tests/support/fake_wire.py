@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from quorumlog.local.addresses import free_ports
-from quorumlog.node.observe.call_stats import Calls
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.service.call import ANYONE, Call, Caller, CallerGone, StreamCall
+from quorumlog.node.service.call import ANYONE, Call, Caller, CallerGone, Handler, StreamCall
 from quorumlog.node.service.response_budget import ResponseBudget
+from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.service.throttle import Throttle
 from quorumlog.node.wire.connection import NodeConnection
 from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import BY_PATH, Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.network.acceptor import Acceptor
 
@@ -20,6 +23,16 @@ if TYPE_CHECKING:
     from tests.support.fake_node import FakeNode, Refused
 
 _Work = Callable[[Any, "WireContext"], Any]
+
+
+def runner_of(handlers: dict[Method, Any], leader: tuple[str, str] | None = None) -> CallRunner:
+    """Return a real runner for these handlers, which admits callers of any cluster and has no quotas."""
+    leader_id, address = leader or (None, None)
+    consensus = SimpleNamespace(leader_id=leader_id, leader_client_address=address)
+    raft_group: Any = SimpleNamespace(consensus=consensus, machine=SimpleNamespace(quotas=()))
+    runner: Any = CallRunner(raft_group, "", handlers, Throttle(raft_group.machine))
+    runner.admit = lambda cluster, cluster_id: None
+    return runner
 
 
 class WireContext:
@@ -51,18 +64,14 @@ class WireContext:
 
 
 class FakeWire:
-    """See the module. It is the gate, the services and the office of its connections in one."""
+    """See the module. It is the office of its connections."""
 
     def __init__(self, node: FakeNode, *servicers: object) -> None:
         self.address = ""
         self.node_id = node.node_id
-        self.services: Any = self
-        self.gate: Any = self
-        self.calls = Calls()
+        self.handlers: dict[Method, Handler] = {}
+        self.runner = runner_of(self.handlers)
         self.budget = ResponseBudget(60.0, lambda _: None)
-        self.unary: dict[str, Callable[[bytes, Call], Awaitable[bytes]]] = {}
-        self.server_stream: dict[str, Callable[[bytes, StreamCall], Awaitable[None]]] = {}
-        self.bidirectional: dict[str, Callable[[StreamCall], Awaitable[None]]] = {}
         self._node = node
         self._acceptor: Acceptor | None = None
         self._connections: set[NodeConnection] = set()
@@ -86,13 +95,7 @@ class FakeWire:
         for connection in list(self._connections):
             connection.transport.abort()
 
-    # CallGate and Office
-
-    def admit(self, cluster: object = None, cluster_id: object = None) -> None:
-        """Let every call in."""
-
-    def leader(self) -> tuple[str, str] | None:
-        """Name no leader: a FakeNode does it in its refusals alone."""
+    # Office
 
     def enter(self, connection: NodeConnection) -> bool:
         self._connections.add(connection)
@@ -117,14 +120,14 @@ class FakeWire:
                 work = getattr(servicer, method.name, None)
                 if work is None:
                     continue
-                path = f"/{service.full_name}/{method.name}"
+                path = BY_PATH[f"/{service.full_name}/{method.name}"]
                 kind = getattr(service_pb2, method.input_type.name)
                 if method.client_streaming:
-                    self.bidirectional[path] = self._both(method.name, kind, work)
+                    self.handlers[path] = self._both(method.name, kind, work)
                 elif method.server_streaming:
-                    self.server_stream[path] = self._stream(method.name, kind, work)
+                    self.handlers[path] = self._stream(method.name, kind, work)
                 else:
-                    self.unary[path] = self._unary(method.name, kind, work)
+                    self.handlers[path] = self._unary(method.name, kind, work)
 
     async def _arrive(self, name: str) -> None:
         self._node.arrived.append(name)
@@ -151,8 +154,8 @@ class FakeWire:
 
         return answer
 
-    def _both(self, name: str, kind: Any, work: _Work) -> Callable[[StreamCall], Awaitable[None]]:
-        async def answer(call: StreamCall) -> None:
+    def _both(self, name: str, kind: Any, work: _Work) -> Handler:
+        async def answer(_raw: bytes, call: StreamCall) -> None:
             async def requests() -> Any:
                 while (raw := await call.read()) is not None:
                     yield kind.FromString(raw)

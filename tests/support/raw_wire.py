@@ -9,7 +9,8 @@ import ssl
 from google.protobuf.message import Message
 
 from quorumlog.proto import service_pb2
-from quorumlog.proto.wire.frames import CALL_HEADER, HEADER, NUMBERS, VERSION, Frame, Kind
+from quorumlog.proto.methods import BY_PATH
+from quorumlog.proto.wire.frames import CALL_HEADER, HEADER, VERSION, Frame, Kind
 
 
 class RawWire:
@@ -48,7 +49,7 @@ class RawWire:
         self, number: int, method: str, request: Message, *, kind: int = Kind.CALL, timeout_ms: int = 0
     ) -> None:
         """Begin a call."""
-        header = CALL_HEADER.pack(NUMBERS[method], 0, timeout_ms)
+        header = CALL_HEADER.pack(BY_PATH[method].number, 0, timeout_ms)
         self.send(kind, number, header + request.SerializeToString())
 
     async def read(self) -> Frame:

@@ -8,23 +8,22 @@ from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import RAFT_GROUP, raft_index_after, token_at
-from quorumlog.node.service.call import Call, deadline_of, parse
+from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.rights import audit_request
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 
 class ProducerService:
     """See the module."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, timeout_s: float) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
-        self._timeout_s = timeout_s
 
+    @handles(Method.OPEN_PRODUCER)
     async def open(self, raw: bytes, call: Call) -> bytes:
         """Give a producer id, or a new epoch of one."""
         request = parse(service_pb2.OpenProducerRequest, raw)
@@ -58,9 +57,9 @@ class ProducerService:
                 response.last_token = token_at(self._machine, opened.last.raft_index)
             return response.SerializeToString()
 
-        timeout_s = call.time_left_s(self._timeout_s)
-        return await self._router.submit(Write(Method.OPEN_PRODUCER, raw, call, timeout_s, apply))
+        return await self._router.submit(Method.OPEN_PRODUCER, raw, call, apply)
 
+    @handles(Method.LIST_PRODUCERS)
     async def list(self, raw: bytes, call: Call) -> bytes:
         """Name the producers that have names, with the marks that the cluster keeps for them."""
         request = parse(service_pb2.ListProducersRequest, raw)
@@ -80,6 +79,7 @@ class ProducerService:
             )
         return response.SerializeToString()
 
+    @handles(Method.FORGET_PRODUCER)
     async def forget(self, raw: bytes, call: Call) -> bytes:
         """Forget a name and its mark."""
         request = parse(service_pb2.ForgetProducerRequest, raw)
@@ -97,5 +97,4 @@ class ProducerService:
             token = token_at(self._machine, committed.index)
             return service_pb2.ForgetProducerResponse(token=token).SerializeToString()
 
-        timeout_s = call.time_left_s(self._timeout_s)
-        return await self._router.submit(Write(Method.FORGET_PRODUCER, raw, call, timeout_s, apply))
+        return await self._router.submit(Method.FORGET_PRODUCER, raw, call, apply)

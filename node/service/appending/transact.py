@@ -15,16 +15,16 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.appending.append_request import AppendRequest
-from quorumlog.node.service.call import Call, parse
+from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.keeper import group_of
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.node.service.queue.settler import Where
 from quorumlog.node.service.rights import hiding_names, require_topic
 from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import WRITING, Throttle
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX, Method
+from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.proposal import Committed
 
@@ -42,6 +42,7 @@ class TransactService:
         self._limits = limits
         self._throttle = throttle
 
+    @handles(Method.TRANSACT)
     async def transact(self, raw: bytes, call: Call) -> bytes:
         """Append all batches, or none. Only the leader parses the request."""
 
@@ -51,8 +52,7 @@ class TransactService:
                 left_s = min(left_s, request.timeout_ms / 1000)
             return await self._apply(request, left_s, call)
 
-        timeout_s = call.time_left_s(self._limits.produce_timeout_s)
-        return await self._router.submit(Write(Method.TRANSACT, raw, call, timeout_s, apply))
+        return await self._router.submit(Method.TRANSACT, raw, call, apply)
 
     async def _apply(self, request: service_pb2.TransactRequest, left_s: float, call: Call) -> bytes:
         _check_size(request)

@@ -13,7 +13,7 @@ from quorumlog.node.service.call import Caller
 from quorumlog.node.service.rights import require_changeable
 from quorumlog.node.service.throttle import lowest_limit
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 

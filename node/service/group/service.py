@@ -16,13 +16,13 @@ from quorumlog.node.raft_group.proposals import run_alone, run_together
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import raft_index_after, token_at
-from quorumlog.node.service.call import Call, Caller, deadline_of, parse
+from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
 from quorumlog.node.service.rights import hiding_names, require_queue_topics, sees_topic
 from quorumlog.node.service.slices import Slices
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT, Method
+from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.errors import Damaged, NotHere
 
@@ -37,12 +37,12 @@ pb = service_pb2
 class GroupService:
     """The leader does changes; every node answers the rest from its own state."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, write_timeout_s: float) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
-        self._write_timeout_s = write_timeout_s
 
+    @handles(Method.COMMIT_OFFSETS)
     async def commit(self, raw: bytes, call: Call) -> bytes:
         """Set offsets of partitions that no member has."""
         request = parse(pb.CommitOffsetsRequest, raw)
@@ -57,6 +57,7 @@ class GroupService:
 
         return await self._change(Method.COMMIT_OFFSETS, raw, call, operation)
 
+    @handles(Method.SEEK_GROUP)
     async def seek(self, raw: bytes, call: Call) -> bytes:
         """Set offsets, also while members have the partitions.
 
@@ -76,9 +77,9 @@ class GroupService:
             problem = "its partitions kept changing during the seek: seek again"
             raise Refusal(Reason.FENCED_MEMBER, f"group {request.group}: {problem}")
 
-        timeout_s = call.time_left_s(self._write_timeout_s)
-        return await self._router.submit(Write(Method.SEEK_GROUP, raw, call, timeout_s, apply))
+        return await self._router.submit(Method.SEEK_GROUP, raw, call, apply)
 
+    @handles(Method.CONFIGURE_GROUP)
     async def configure(self, raw: bytes, call: Call) -> bytes:
         """Set a group's settings."""
         request = parse(pb.ConfigureGroupRequest, raw)
@@ -100,6 +101,7 @@ class GroupService:
 
         return await self._change(Method.CONFIGURE_GROUP, raw, call, operation)
 
+    @handles(Method.DELETE_GROUP)
     async def delete(self, raw: bytes, call: Call) -> bytes:
         """Delete a group that has no members."""
         request = parse(pb.DeleteGroupRequest, raw)
@@ -113,6 +115,7 @@ class GroupService:
 
         return await self._change(Method.DELETE_GROUP, raw, call, operation)
 
+    @handles(Method.DESCRIBE_GROUP)
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """Describe a group as this node has it: offsets and ends are of the same moment."""
         request = parse(pb.DescribeGroupRequest, raw)
@@ -149,6 +152,7 @@ class GroupService:
         _hide_topics(response, call.caller)
         return response.SerializeToString()
 
+    @handles(Method.LIST_GROUPS)
     async def list(self, raw: bytes, call: Call) -> bytes:
         """Name all groups, with members and lag."""
         request = parse(pb.ListGroupsRequest, raw)
@@ -280,8 +284,7 @@ class GroupService:
             committed, _ = await run_alone(self._raft_group, made, left_s, owner=call.owner)
             return pb.GroupChange(token=token_at(self._machine, committed.index)).SerializeToString()
 
-        timeout_s = call.time_left_s(self._write_timeout_s)
-        return await self._router.submit(Write(method, raw, call, timeout_s, apply))
+        return await self._router.submit(method, raw, call, apply)
 
 
 def _marking(

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import shutting_down
-from quorumlog.node.service.call import StreamCall
+from quorumlog.node.service.call import StreamCall, WriteRouter, handles
 from quorumlog.node.service.group.keeper import GroupKeeper
 from quorumlog.node.service.group.session import MemberSession
-from quorumlog.node.service.write import WriteRouter
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 
 
 class GroupStreams:
@@ -20,7 +19,8 @@ class GroupStreams:
         self._router = router
         self._sessions: dict[MemberSession, None] = {}  # in order of arrival
 
-    async def run(self, call: StreamCall) -> None:
+    @handles(Method.JOIN_GROUP)
+    async def run(self, _raw: bytes, call: StreamCall) -> None:
         """Serve one member; a node that does not lead relays the stream."""
         connect_s = call.time_left_s(self._raft_group.leader_wait_s)
         if await self._router.relay(Method.JOIN_GROUP, call, connect_s):

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
-from quorumlog.node.service.call import Call, parse
+from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.requests import group_named, settings_of
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PARTITIONS, topic_of
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 pb = service_pb2
@@ -20,21 +21,16 @@ pb = service_pb2
 class DelayService:
     """See the module."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, write_timeout_s: float) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
         self._router = router
-        self._write_timeout_s = write_timeout_s
 
+    @handles(Method.OPEN_DELAYS)
     async def open(self, raw: bytes, call: Call) -> bytes:
         """Name the topic; make it, and the queue, if there is none."""
         request = parse(pb.OpenDelaysRequest, raw)
         call.caller.require_group(request.group)
-
-        async def apply(left_s: float) -> bytes:
-            return await self._open(request, call, left_s)
-
-        timeout_s = call.time_left_s(self._write_timeout_s)
-        return await self._router.submit(Write(Method.OPEN_DELAYS, raw, call, timeout_s, apply))
+        return await self._router.submit(Method.OPEN_DELAYS, raw, call, partial(self._open, request, call))
 
     async def _open(self, request: service_pb2.OpenDelaysRequest, call: Call, left_s: float) -> bytes:
         machine = self._raft_group.machine

@@ -12,13 +12,12 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
-from quorumlog.node.service.call import Call, Caller, parse
+from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.service.queue.keeper import QueueKeeper
 from quorumlog.node.service.rights import sees_topic
 from quorumlog.node.service.slices import Slices
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 _RECORDS_MAX: Final = 1_000  # of each partition
@@ -46,6 +45,7 @@ class QueueInspection:
         self.failures = keeper.failures
         self._router = router
 
+    @handles(Method.INSPECT_QUEUE)
     async def inspect(self, raw: bytes, call: Call) -> bytes:
         """Describe a queue as its dispatcher sees it."""
         request = parse(pb.InspectQueueRequest, raw)
@@ -56,9 +56,7 @@ class QueueInspection:
                 await self._described(request, call.caller.calling(Method.LIST_TOPICS))
             ).SerializeToString()
 
-        return await self._router.submit(
-            Write(Method.INSPECT_QUEUE, raw, call, call.time_left_s(_WAIT_S), apply)
-        )
+        return await self._router.submit(Method.INSPECT_QUEUE, raw, call, apply, _WAIT_S)
 
     def totals(self, group: Group) -> QueueTotals | None:
         """Count the records of a queue that are not done; None: this node does not lead."""

@@ -13,12 +13,11 @@ from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import raft_index_after, token_at
-from quorumlog.node.service.call import Call, Caller, deadline_of, parse
-from quorumlog.node.service.write import Write, WriteRouter
+from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.proto import entry_pb2
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.identity import ADMIN, ROLES
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 _KINDS = ("topic", "group", "producer")
@@ -28,13 +27,13 @@ _LIFETIME_MS_MAX = 1000 * 365 * 86_400_000
 class AccessService:
     """See the module."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, write_timeout_s: float) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
-        self._write_timeout_s = write_timeout_s
         self._changing = asyncio.Lock()  # two administrators could each take the other's last right
 
+    @handles(Method.CHANGE_ACCESS)
     async def change(self, raw: bytes, call: Call) -> bytes:
         """Add or remove a grant, or change a named role or a user."""
         request = parse(pb.ChangeAccessRequest, raw)
@@ -57,8 +56,7 @@ class AccessService:
                 token=token, grant_id=result.grant_id, expires_ms=operation.set_user.expires_ms
             ).SerializeToString()
 
-        left_s = call.time_left_s(self._write_timeout_s)
-        return await self._router.submit(Write(Method.CHANGE_ACCESS, raw, call, left_s, apply))
+        return await self._router.submit(Method.CHANGE_ACCESS, raw, call, apply)
 
     def _check(self, caller: Caller, operation: entry_pb2.Operation, *, may_open: bool) -> None:
         """Refuse a change after which the caller could not take it back, or all would be open.
@@ -90,6 +88,7 @@ class AccessService:
             advice = f"first give {name} the role admin for everything"
             raise Refusal(Reason.BAD_REQUEST, f"{problem}: {advice}")
 
+    @handles(Method.DESCRIBE_ACCESS)
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """List all grants, named roles and users in the log, as this node has them."""
         request = parse(pb.DescribeAccessRequest, raw)
@@ -104,6 +103,7 @@ class AccessService:
             token=token_at(self._machine, self._machine.applied_index),
         ).SerializeToString()
 
+    @handles(Method.CHECK_ACCESS)
     async def check(self, raw: bytes, call: Call) -> bytes:
         """Say who the caller is, or whether a client may do something, and why."""
         request = parse(pb.CheckAccessRequest, raw)

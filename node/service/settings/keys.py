@@ -9,26 +9,23 @@ from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
-from quorumlog.node.service.call import Call, parse
+from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.cluster import StatusSource
 from quorumlog.node.service.rights import audit_request
 from quorumlog.node.service.settings.first_key import FirstKey, check_members
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import NO_KEY, Method
+from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import NO_KEY
 from quorumlog.proto.reason import Reason
 
 
 class KeyService:
     """See the module."""
 
-    def __init__(
-        self, raft_group: RaftGroup, router: WriteRouter, statuses: StatusSource, write_timeout_s: float
-    ) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter, statuses: StatusSource) -> None:
         self._raft_group = raft_group
         self._router = router
         self._statuses = statuses
-        self._write_timeout_s = write_timeout_s
         self._choosing = asyncio.Lock()  # so that the first key never replaces an operator's choice
         self._first = FirstKey(raft_group, statuses, self._choosing)
 
@@ -36,6 +33,7 @@ class KeyService:
         """Choose no first key any more."""
         self._first.stop()
 
+    @handles(Method.USE_KEY)
     async def use(self, raw: bytes, call: Call) -> bytes:
         """Replicate the choice of a key, if every member has it."""
         request = parse(service_pb2.UseKeyRequest, raw)
@@ -50,8 +48,7 @@ class KeyService:
             token = token_at(self._raft_group.machine, committed.index)
             return service_pb2.UseKeyResponse(token=token).SerializeToString()
 
-        timeout_s = call.time_left_s(self._write_timeout_s)
-        return await self._router.submit(Write(Method.USE_KEY, raw, call, timeout_s, apply))
+        return await self._router.submit(Method.USE_KEY, raw, call, apply)
 
 
 def _parse_id(text: str) -> int:

@@ -6,11 +6,10 @@ from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.session import raft_index_after, token_at
-from quorumlog.node.service.call import Call, deadline_of, parse
+from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.rights import audit_request
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 
 pb = service_pb2
 
@@ -18,12 +17,12 @@ pb = service_pb2
 class QuotaService:
     """See the module."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, write_timeout_s: float) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
-        self._write_timeout_s = write_timeout_s
 
+    @handles(Method.SET_QUOTA)
     async def set(self, raw: bytes, call: Call) -> bytes:
         """Replicate a quota."""
         request = parse(pb.SetQuotaRequest, raw)
@@ -34,9 +33,9 @@ class QuotaService:
             committed, _ = await run_alone(self._raft_group, operation, left_s)
             return pb.SetQuotaResponse(token=token_at(self._machine, committed.index)).SerializeToString()
 
-        timeout_s = call.time_left_s(self._write_timeout_s)
-        return await self._router.submit(Write(Method.SET_QUOTA, raw, call, timeout_s, apply))
+        return await self._router.submit(Method.SET_QUOTA, raw, call, apply)
 
+    @handles(Method.LIST_QUOTAS)
     async def list(self, raw: bytes, call: Call) -> bytes:
         """List all quotas as this node has them."""
         request = parse(pb.ListQuotasRequest, raw)

@@ -16,12 +16,11 @@ from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import raft_index_after, token_at
-from quorumlog.node.service.call import Call, deadline_of, parse
+from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.clock_watch import rewind
 from quorumlog.node.service.rights import audit_request
-from quorumlog.node.service.write import Write, WriteRouter
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 SYNC: Final = "log.sync"
@@ -53,6 +52,7 @@ class SettingsService:
         self._router = router
         self._config = config
 
+    @handles(Method.SET_SETTING)
     async def set(self, raw: bytes, call: Call) -> bytes:
         """Replicate a setting."""
         request = parse(service_pb2.SetSettingRequest, raw)
@@ -68,9 +68,9 @@ class SettingsService:
             token = token_at(self._machine, committed.index)
             return service_pb2.SetSettingResponse(token=token).SerializeToString()
 
-        left_s = call.time_left_s(self._config.limits.produce_timeout_s)
-        return await self._router.submit(Write(Method.SET_SETTING, raw, call, left_s, apply))
+        return await self._router.submit(Method.SET_SETTING, raw, call, apply)
 
+    @handles(Method.SET_SYNC_POLICY)
     async def set_sync_policy(self, raw: bytes, call: Call) -> bytes:
         """Replicate the setting `log.sync`: the deprecated form of `set`."""
         request = parse(service_pb2.SetSyncPolicyRequest, raw)
@@ -83,9 +83,9 @@ class SettingsService:
             committed, _ = await run_alone(self._raft_group, operation, left_s)
             return service_pb2.SetSyncPolicyResponse(raft_index=committed.index).SerializeToString()
 
-        left_s = call.time_left_s(self._config.limits.produce_timeout_s)
-        return await self._router.submit(Write(Method.SET_SYNC_POLICY, raw, call, left_s, apply))
+        return await self._router.submit(Method.SET_SYNC_POLICY, raw, call, apply)
 
+    @handles(Method.DESCRIBE_SETTINGS)
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """List the replicated settings, and those of this node's configuration."""
         request = parse(service_pb2.DescribeSettingsRequest, raw)

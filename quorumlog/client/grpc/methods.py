@@ -10,7 +10,7 @@ from google.protobuf.message_factory import GetMessageClass
 from grpc_health.v1 import health_pb2
 
 from quorumlog.proto import service_pb2
-from quorumlog.proto.protocol import Method
+from quorumlog.proto.methods import Method
 
 
 def _methods(*, streams: bool) -> Iterator[tuple[str, tuple[str, Any]]]:

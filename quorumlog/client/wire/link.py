@@ -24,8 +24,8 @@ from quorumlog.client.grpc.link import GrpcLink
 from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.proto import service_pb2
-from quorumlog.proto.protocol import Method
-from quorumlog.proto.wire.frames import NUMBERS, VERSION
+from quorumlog.proto.methods import BY_PATH, Method
+from quorumlog.proto.wire.frames import VERSION
 
 log = logging.getLogger("quorumlog.client")
 
@@ -63,11 +63,11 @@ class WireLink:
         if connection is None and (dialling := self._first_dial(target.address)) is not None:
             await asyncio.wait([dialling], timeout=min(timeout_s, _LATE_S))
             connection = self._connected(target.address)
-        if connection is None or path not in NUMBERS:
+        if connection is None or path not in BY_PATH:
             return await self._slow_call(target, request, timeout_s)
         try:
             raw = await connection.call(
-                NUMBERS[path], request.SerializeToString(), timeout_s, no_forward=target.no_forward
+                BY_PATH[path].number, request.SerializeToString(), timeout_s, no_forward=target.no_forward
             )
         except errors.Unauthenticated:  # the certificate has expired: gRPC looks for a newer one
             return await self._slow_call(target, request, timeout_s)
@@ -89,7 +89,7 @@ class WireLink:
         return self._open(
             target,
             lambda wire: wire.open(
-                NUMBERS[path], request.SerializeToString(), decode, no_forward=target.no_forward
+                BY_PATH[path].number, request.SerializeToString(), decode, no_forward=target.no_forward
             ),
             lambda: self._slow.open_consume(target, request),
         )
@@ -204,7 +204,7 @@ class WireLink:
         """Open a stream whose requests are written to it."""
         return self._open(
             target,
-            lambda wire: wire.open(NUMBERS[method], b"", decode, no_forward=target.no_forward),
+            lambda wire: wire.open(method.number, b"", decode, no_forward=target.no_forward),
             lambda: slow(target),
         )
 

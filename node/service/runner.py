@@ -1,0 +1,103 @@
+"""CallRunner: the life of a call, shared by gRPC, the fast wire and the embedded log.
+
+A call is admitted, authorized and throttled. Then its handler runs, and the response or the refusal is sent.
+At the end its resources are released and it is counted.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from time import perf_counter
+from typing import Protocol
+
+from quorumlog.node.machine.result import Refused
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.refusal import Refusal, shutting_down
+from quorumlog.node.service.call import Call, Handler
+from quorumlog.node.service.refusal_table import refused_for
+from quorumlog.node.service.throttle import ASKING, Throttle
+from quorumlog.proto.methods import Method
+from quorumlog.proto.reason import Reason, Status
+from quorumlog.raft.base.histogram import Histogram
+
+
+class ListenerCall(Call, Protocol):
+    """A Call, with the steps that depend on the transport."""
+
+    def admit(self, method: Method, request: bytes) -> None:
+        """Check the listener's limits, `CallRunner.admit` and the caller's permission. Raises Refusal."""
+
+    async def respond(self, response: bytes | None) -> None:
+        """End the call successfully; `response` is None for a stream."""
+
+    async def refuse(self, refused: Refused) -> None:
+        """End the call with an error, which may mean to raise it."""
+
+    def close(self) -> None:
+        """Release what the call holds. Follows `admit`, however the call ends."""
+
+
+class Calls:
+    """Call metrics, by the short name of the method and the status code."""
+
+    def __init__(self) -> None:
+        self.durations: defaultdict[tuple[str, str], Histogram] = defaultdict(Histogram)  # of unary calls
+        self.open_streams: Counter[str] = Counter()
+        self.ended_streams: Counter[tuple[str, str]] = Counter()
+
+
+class CallRunner:
+    """See the module."""
+
+    def __init__(
+        self, raft_group: RaftGroup, cluster: str, handlers: dict[Method, Handler], throttle: Throttle
+    ) -> None:
+        self.handlers = handlers
+        self.calls = Calls()
+        self.is_open = True  # until the node stops
+        self._consensus = raft_group.consensus
+        self._machine = raft_group.machine
+        self._cluster = cluster
+        self._throttle = throttle
+
+    async def run(self, method: Method, request: bytes, call: ListenerCall) -> bytes | None:
+        """Run a call to its end; return the response of a unary call that succeeded."""
+        began_s, code = perf_counter(), "CANCELLED"  # unless it ends otherwise, the caller hung up
+        if method.is_stream:
+            self.calls.open_streams[method.short_name] += 1
+        try:
+            call.admit(method, request)
+            if method.is_throttled and self._machine.quotas:
+                await self._throttle.allow(call.owner, ASKING, 1)
+            response = await self.handlers[method](request, call)
+            await call.respond(response)
+            code = "OK"
+        except Exception as error:  # noqa: BLE001 - the boundary: refused_for knows each, or logs it
+            refused, response = refused_for(error), None
+            code = Status(refused.reason.status).name
+            await call.refuse(refused)
+        finally:
+            call.close()
+            if method.is_stream:
+                self.calls.open_streams[method.short_name] -= 1
+                self.calls.ended_streams[method.short_name, code] += 1
+            else:
+                self.calls.durations[method.short_name, code].add(perf_counter() - began_s)
+        return response
+
+    def admit(self, cluster: str | bytes | None = None, cluster_id: str | bytes | None = None) -> None:
+        """Raise Refusal if the node is stopping, or if the caller expects another cluster (None: any)."""
+        if not self.is_open:
+            raise shutting_down()
+        if cluster not in (None, self._cluster):
+            problem = f"cluster: expected {cluster!r}, this is {self._cluster!r}"
+            raise Refusal(Reason.WRONG_CLUSTER, problem, cluster=self._cluster)
+        if cluster_id is not None and self._machine.birth_id not in (b"", cluster_id):
+            problem = f"this is another cluster, {self._cluster!r}, than the one that the client has reached"
+            raise Refusal(Reason.WRONG_CLUSTER, problem, cluster=self._cluster)
+
+    def leader(self) -> tuple[str, str] | None:
+        """Return the leader's id and client address, if this node knows them."""
+        consensus = self._consensus
+        address = consensus.leader_client_address
+        return (consensus.leader_id or "", address) if address is not None else None

@@ -1,0 +1,130 @@
+"""The table of RPC methods, from which the listeners, access control and docs/grpc.md are derived.
+
+To add a method, declare it in service.proto, add a row to `Method` with the next wire number, and mark its
+handler with `@handles` (node/service/call.py).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, StrEnum, auto
+from typing import Final
+
+from quorumlog.proto import identity
+
+
+class Scope(Enum):
+    """The grant that a caller needs."""
+
+    PUBLIC = auto()  # none, over HTTP; the response shows only granted topics and groups
+    OPEN = auto()  # none, but the caller must be authenticated
+    ROLE = auto()  # one of the roles, for any topic
+    TOPIC = auto()  # one of the roles, for each topic in the request; the handler checks the topics
+    CLUSTER = auto()  # one of the roles, for all topics
+
+
+@dataclass(frozen=True, slots=True)
+class Permission:
+    """Any of `roles`, within `scope`. No role implies another: an administrator cannot read records."""
+
+    scope: Scope
+    roles: frozenset[str] = frozenset(identity.ROLES)
+    nodes: bool = False  # a node may call on its own behalf, not only for a client that it names
+    is_audited: bool = False
+
+
+class Streaming(Enum):
+    """Which side of a call sends a stream of messages."""
+
+    NONE = auto()
+    SERVER = auto()
+    BOTH = auto()
+
+
+_UNARY, _STREAM, _BIDI = Streaming.NONE, Streaming.SERVER, Streaming.BOTH
+_OPEN, _ROLE, _TOPIC, _CLUSTER = Scope.OPEN, Scope.ROLE, Scope.TOPIC, Scope.CLUSTER
+_PRODUCE, _CONSUME = {identity.PRODUCE}, {identity.CONSUME}
+_ADMIN, _REDACT, _ANY = {identity.ADMIN}, {identity.REDACT}, set(identity.ROLES)
+
+_READ_ONLY: Final = "read-only"  # works on a backup that is opened as an embedded log
+_THROTTLED: Final = "throttled"  # counts against the quota `requests_per_s`
+_AUDITED: Final = "audited"  # every call is written to the audit log
+_NODES: Final = "nodes"  # see Permission.nodes
+_PER_NODE: Final = "per-node"  # is forwarded to the member that the request's `node_id` names
+
+
+class Method(StrEnum):
+    """An RPC method; as a string, its gRPC path."""
+
+    # Name, number on the fast wire, streaming, scope, roles, flags.
+    PRODUCE = "Log/Produce", 0, _UNARY, _TOPIC, _PRODUCE, _THROTTLED
+    PRODUCE_STREAM = "Log/ProduceStream", 1, _BIDI, _TOPIC, _PRODUCE
+    FETCH = "Log/Fetch", 2, _UNARY, _TOPIC, _CONSUME, _READ_ONLY, _THROTTLED
+    CONSUME = "Log/Consume", 3, _STREAM, _TOPIC, _CONSUME, _READ_ONLY
+    LIST_OFFSETS = "Log/ListOffsets", 4, _UNARY, _TOPIC, _CONSUME, _READ_ONLY, _THROTTLED
+    TRANSACT = "Log/Transact", 5, _UNARY, _TOPIC, _PRODUCE, _THROTTLED
+    OPEN_PRODUCER = "Log/OpenProducer", 6, _UNARY, _ROLE, _PRODUCE, _THROTTLED
+
+    CREATE_TOPIC = "Topics/CreateTopic", 7, _UNARY, _TOPIC, _ADMIN, _THROTTLED, _AUDITED
+    CONFIGURE_TOPIC = "Topics/ConfigureTopic", 34, _UNARY, _TOPIC, _ADMIN, _THROTTLED, _AUDITED
+    ADD_PARTITIONS = "Topics/AddPartitions", 35, _UNARY, _TOPIC, _ADMIN, _THROTTLED, _AUDITED
+    TRIM_TOPIC = "Topics/TrimTopic", 36, _UNARY, _TOPIC, _ADMIN, _THROTTLED, _AUDITED
+    REDACT = "Topics/Redact", 38, _UNARY, _TOPIC, _REDACT, _THROTTLED, _AUDITED
+    DELETE_TOPIC = "Topics/DeleteTopic", 8, _UNARY, _TOPIC, _ADMIN, _THROTTLED, _AUDITED
+    DESCRIBE_TOPIC = "Topics/DescribeTopic", 9, _UNARY, _TOPIC, _ANY, _READ_ONLY, _THROTTLED
+    LIST_TOPICS = "Topics/ListTopics", 10, _UNARY, _ROLE, _ANY, _READ_ONLY, _THROTTLED
+    MEASURE_TOPIC = "Topics/MeasureTopic", 11, _UNARY, _TOPIC, _ANY, _READ_ONLY, _THROTTLED
+
+    JOIN_GROUP = "Groups/Join", 12, _BIDI, _TOPIC, _CONSUME
+    COMMIT_OFFSETS = "Groups/CommitOffsets", 13, _UNARY, _TOPIC, _CONSUME, _THROTTLED
+    SEEK_GROUP = "Groups/SeekGroup", 14, _UNARY, _TOPIC, _CONSUME | _ADMIN, _THROTTLED, _AUDITED
+    CONFIGURE_GROUP = "Groups/ConfigureGroup", 15, _UNARY, _ROLE, _ADMIN, _THROTTLED, _AUDITED
+    DELETE_GROUP = "Groups/DeleteGroup", 16, _UNARY, _ROLE, _ADMIN, _THROTTLED, _AUDITED
+    DESCRIBE_GROUP = "Groups/DescribeGroup", 17, _UNARY, _ROLE, _CONSUME | _ADMIN, _READ_ONLY, _THROTTLED
+    OPEN_DELAYS = "Groups/OpenDelays", 18, _UNARY, _ROLE, _PRODUCE | _ADMIN, _THROTTLED
+    INSPECT_QUEUE = "Groups/InspectQueue", 19, _UNARY, _ROLE, _CONSUME | _ADMIN, _READ_ONLY, _THROTTLED
+    LIST_GROUPS = "Groups/ListGroups", 20, _UNARY, _ROLE, _CONSUME | _ADMIN, _READ_ONLY, _THROTTLED
+
+    STATUS = "Cluster/Status", 21, _UNARY, _ROLE, _ANY, _READ_ONLY, _NODES
+    LIST_QUOTAS = "Cluster/ListQuotas", 22, _UNARY, _CLUSTER, _ADMIN, _READ_ONLY
+    SET_QUOTA = "Cluster/SetQuota", 23, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    DIAGNOSE = "Cluster/Diagnose", 42, _UNARY, _CLUSTER, _ADMIN, _READ_ONLY, _PER_NODE
+    CHANGE_ACCESS = "Cluster/ChangeAccess", 39, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    DESCRIBE_ACCESS = "Cluster/DescribeAccess", 40, _UNARY, _CLUSTER, _ADMIN, _READ_ONLY
+    CHECK_ACCESS = "Cluster/CheckAccess", 41, _UNARY, _OPEN, _ANY, _READ_ONLY
+    SET_SETTING = "Cluster/SetSetting", 24, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    SET_SYNC_POLICY = "Cluster/SetSyncPolicy", 44, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    DESCRIBE_SETTINGS = "Cluster/DescribeSettings", 25, _UNARY, _CLUSTER, _ADMIN, _READ_ONLY, _PER_NODE
+    ADD_MEMBER = "Cluster/AddMember", 26, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    REMOVE_MEMBER = "Cluster/RemoveMember", 27, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    SET_MEMBER_ADDRESS = "Cluster/SetMemberAddress", 45, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    TRANSFER_LEADERSHIP = "Cluster/TransferLeadership", 28, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    USE_KEY = "Cluster/UseKey", 43, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    CHECK_STOP = "Cluster/CheckStop", 29, _UNARY, _CLUSTER, _ADMIN, _READ_ONLY
+    UPGRADE = "Cluster/Upgrade", 30, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    LIST_PRODUCERS = "Cluster/ListProducers", 31, _UNARY, _CLUSTER, _ADMIN, _READ_ONLY
+    FORGET_PRODUCER = "Cluster/ForgetProducer", 32, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    SUM_SEGMENTS = "Cluster/SumSegments", 33, _STREAM, _CLUSTER, _ADMIN, _READ_ONLY, _PER_NODE
+    READ_STATE = "Cluster/ReadState", 37, _STREAM, _CLUSTER, _ADMIN, _READ_ONLY, _AUDITED, _PER_NODE
+
+    def __new__(cls, name: str, *_: object) -> Method:
+        """Make the string."""
+        method = str.__new__(cls, f"/quorumlog.v1.{name}")
+        method._value_ = f"/quorumlog.v1.{name}"
+        return method
+
+    def __init__(
+        self, name: str, number: int, streaming: Streaming, scope: Scope, roles: set[str], *flags: str
+    ) -> None:
+        self.service, _, self.short_name = name.partition("/")
+        self.number = number
+        self.streaming = streaming
+        self.is_stream = streaming is not Streaming.NONE
+        self.permission = Permission(scope, frozenset(roles), _NODES in flags, _AUDITED in flags)
+        self.is_read_only = _READ_ONLY in flags
+        self.is_throttled = _THROTTLED in flags
+        self.is_per_node = _PER_NODE in flags
+
+
+BY_PATH: Final[dict[str, Method]] = {method.value: method for method in Method}
+BY_NUMBER: Final = {method.number: method for method in Method}
