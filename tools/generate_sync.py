@@ -1,7 +1,7 @@
 """Generates client/sync.py from the asynchronous classes; `--check` says whether it is fresh.
 
 For each public method of an asynchronous class there is one with the same arguments and docstring, which runs
-it on the event loop's thread. sync_template.py has the methods that need more.
+it on the event loop's thread. sync.py.in has the methods that need more.
 """
 
 from __future__ import annotations
@@ -12,32 +12,30 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 CLIENT = ROOT / "quorumlog" / "client"
 TARGET = CLIENT / "sync.py"
 TEMPLATE = CLIENT / "sync.py.in"
-# Class of the template -> its asynchronous twin, and where that is.
+# Class of the template -> the files of its asynchronous twin and of the twin's base classes.
 TWINS = {
-    "Producer": ("AsyncProducer", CLIENT / "producer" / "producer.py"),
-    "Consumer": ("AsyncConsumer", CLIENT / "consumer" / "consumer.py"),
-    "Transaction": ("AsyncTransaction", CLIENT / "transaction" / "transaction.py"),
-    "Outbox": ("AsyncOutbox", CLIENT / "transaction" / "outbox.py"),
-    "Processor": ("AsyncProcessor", CLIENT / "transaction" / "processor.py"),
-    "Job": ("AsyncJob", CLIENT / "queue" / "job.py"),
-    "Queue": ("AsyncQueue", CLIENT / "queue" / "queue.py"),
-    "Table": ("AsyncTable", CLIENT / "table" / "table.py"),
-    "GroupAdmin": ("AsyncGroupAdmin", CLIENT / "admin" / "groups.py"),
-    "TopicAdmin": ("AsyncTopicAdmin", CLIENT / "admin" / "topics.py"),
-    "Admin": ("AsyncAdmin", CLIENT / "admin" / "cluster.py"),
-    "Client": ("AsyncClient", CLIENT / "aio.py"),
+    "Producer": ["producer/producer.py"],
+    "Consumer": ["consumer/consumer.py"],
+    "Transaction": ["transaction/transaction.py"],
+    "Outbox": ["transaction/outbox.py"],
+    "Processor": ["transaction/processor.py"],
+    "Job": ["queue/job.py"],
+    "Queue": ["queue/queue.py"],
+    "Table": ["table/table.py"],
+    "Client": ["aio.py", "admin/topics.py", "admin/groups.py", "admin/cluster.py"],
 }
 # The differences in signatures and docstrings.
 CHANGES = {
     r"\basync (def|with|for)\b": r"\1",
     r"\bawait ": "",
-    r"\bAsync(Admin|Client|Producer|Consumer|Transaction|Outbox|Processor|Queue|Job|Table|Iterator)\b": r"\1",
+    r"\bAsync(Client|Producer|Consumer|Transaction|Outbox|Processor|Queue|Job|Table|Iterator)\b": r"\1",
 }
 
 Method = ast.FunctionDef | ast.AsyncFunctionDef
@@ -60,18 +58,21 @@ class Source:
         found = (node for node in self.tree.body if isinstance(node, ast.Import | ast.ImportFrom))
         return "\n".join(map(ast.unparse, found))
 
-    def named(self, name: str) -> ast.ClassDef:
-        """Return a class."""
-        return next(node for node in self.tree.body if isinstance(node, ast.ClassDef) and node.name == name)
+    def public_methods(self) -> Iterator[Method]:
+        """Yield the constructor and the public methods of the file's asynchronous class."""
+        classes = (node for node in self.tree.body if isinstance(node, ast.ClassDef))
+        for method in next(each for each in classes if each.name.startswith("Async")).body:
+            if isinstance(method, Method) and (method.name == "__init__" or not method.name.startswith("_")):
+                yield method
 
 
 def generate() -> str:
     """Return the right content of sync.py."""
     template = Source(TEMPLATE)
-    twins = {name: Source(path) for name, (_, path) in TWINS.items()}
+    twins = {name: [Source(CLIENT / path) for path in paths] for name, paths in TWINS.items()}
     parts = [ast.get_source_segment(TEMPLATE.read_text(), template.tree.body[0]) or ""]
     parts.append("from __future__ import annotations")
-    parts += [source.imports() for source in (template, *twins.values())]
+    parts += [source.imports() for source in chain([template], *twins.values())]
     for node in template.tree.body[1:]:
         if isinstance(node, ast.ClassDef):
             parts.append(_class(template, node, twins[node.name]))
@@ -80,23 +81,18 @@ def generate() -> str:
     return _tidy("\n\n".join(parts) + "\n")
 
 
-def _class(template: Source, node: ast.ClassDef, twin: Source) -> str:
+def _class(template: Source, node: ast.ClassDef, twins: list[Source]) -> str:
     written = {method.name: method for method in node.body if isinstance(method, Method)}
     own = [each for name, each in written.items() if name.startswith("__") and name != "__init__"]
     parts = [template.lines(node.lineno, node.body[0].end_lineno or 0)]
     if "__init__" in written and node.name != "Client":  # whose constructor is its twin's
         own.insert(0, written["__init__"])
     parts += [_with_comments(template, method) for method in own]
-    for method in _public_methods(twin.named(TWINS[node.name][0])):
-        if method.name != "__init__" or node.name == "Client":
-            parts.append(_method(node.name, method, twin, written.get(method.name), template))
+    for twin in twins:
+        for method in twin.public_methods():
+            if method.name != "__init__" or node.name == "Client":
+                parts.append(_method(node.name, method, twin, written.get(method.name), template))
     return "\n\n".join(parts)
-
-
-def _public_methods(twin: ast.ClassDef) -> Iterator[Method]:
-    for method in twin.body:
-        if isinstance(method, Method) and (method.name == "__init__" or not method.name.startswith("_")):
-            yield method
 
 
 def _method(name: str, method: Method, twin: Source, written: Method | None, template: Source) -> str:
@@ -105,7 +101,7 @@ def _method(name: str, method: Method, twin: Source, written: Method | None, tem
     head = "\n".join([*_decorators(method), twin.lines(method.lineno, docstring.end_lineno or 0)])
     for pattern, new in CHANGES.items():
         head = re.sub(pattern, new, head)
-    inner = f"self._{'client' if name.endswith('Admin') else name.lower()}.{method.name}"
+    inner = f"self._{name.lower()}.{method.name}"
     if written is not None:
         body = template.lines(written.lineno + 1, written.end_lineno or 0)
         body = body.replace("ARGUMENTS", _arguments(method))

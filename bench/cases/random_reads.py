@@ -18,6 +18,7 @@ from bench.peers.nats_client import connected
 from bench.result import Result
 from bench.run import AllSeries, Once, Run, Sides
 from bench.sides import Ours, Side
+from quorumlog.client.aio import connection_of
 from quorumlog.proto import service_pb2
 
 _SMALL = 100_000
@@ -35,7 +36,7 @@ async def random_reads(run: Run) -> Sequence[Result]:
         topics = {count: await _filled(ours, count) for count in (_SMALL, _LARGE)}
         await ours.settled()
         follower = (await ours.followers())[0]
-        fetch = partial(ours.client._connection.call, node=follower.client_address)
+        fetch = partial(connection_of(ours.client).call, node=follower.client_address)
         works: dict[str, Once] = {
             str(count): partial(_read, fetch, topic, count) for count, topic in topics.items()
         }

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
-from quorumlog.client.aio import AsyncClient
+from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base import errors
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.node_route import NodeRoute
@@ -20,7 +20,6 @@ from quorumlog.proto.token import NO_TOKEN, Token
 FETCH_BYTES: Final = 8 << 20
 FIRST_FETCH_BYTES: Final = 256 << 10  # two seconds at 1 Mbit/s
 FETCH_S: Final = 2.0  # fetches grow while they take less, and shrink while they take more
-NEW_S: Final = 0.1
 RENEW_S: Final = LEASE_S / 4  # a renewal may fail without ending the lease
 
 
@@ -31,7 +30,7 @@ class ClusterReader:
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
-        self._connection = client._connection  # only it has batches as they are stored
+        self._connection = connection_of(client)  # only it has batches as they are stored
         self._token = NO_TOKEN
         self._lease_id = 0
         self._fetch_bytes = FIRST_FETCH_BYTES
@@ -87,12 +86,9 @@ class ClusterReader:
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a state with all that was acknowledged before."""
-        while True:
-            cluster = await self._find_leader()
-            state = entry_pb2.StateSnapshot.FromString(await self._read_state())
-            if state.membership:
-                break
-            await asyncio.sleep(NEW_S)  # a cluster that has only begun has no id yet
+        await self._connection.cluster_id()
+        cluster = await self._find_leader()
+        state = entry_pb2.StateSnapshot.FromString(await self._read_state())
         self._token = Token.of(state.birth_id, {0: state.raft_index})
         self.overtaken = set()
         return cluster, state

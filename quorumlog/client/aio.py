@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -9,16 +10,18 @@ from functools import cached_property, partial
 from types import TracebackType
 from typing import Any
 
-from quorumlog.client.admin.cluster import AsyncAdmin
+from quorumlog.client.admin.cluster import AsyncClusterAdmin
+from quorumlog.client.admin.groups import AsyncGroupAdmin
+from quorumlog.client.admin.topics import AsyncTopicAdmin
 from quorumlog.client.base import arguments, forking
 from quorumlog.client.base.options import CLIENT_NAMES, CONSUMER_NAMES, PRODUCER_NAMES, with_given
 from quorumlog.client.base.records import K, V
-from quorumlog.client.closing import close_all, conclude_consumers
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
 from quorumlog.client.connection.endpoints import Route
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.cursor import OnGap
+from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.options import After, Consistency, ConsumerOptions, End
 from quorumlog.client.consumer.starts import Start
@@ -27,9 +30,9 @@ from quorumlog.client.producer.core import ProducerOptions
 from quorumlog.client.producer.deliveries import OnDelivery
 from quorumlog.client.producer.partitioner import Partitioner
 from quorumlog.client.producer.producer import AsyncProducer
+from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.options import QueueOptions
 from quorumlog.client.queue.queue import AsyncQueue
-from quorumlog.client.redrive import redrive
 from quorumlog.client.table.file_store import FileStore
 from quorumlog.client.table.memory_store import MemoryStore
 from quorumlog.client.table.serdes import Serdes
@@ -40,10 +43,13 @@ from quorumlog.client.transaction.outbox import DELIVERY_TIMEOUT_MS, AsyncOutbox
 from quorumlog.client.transaction.processor import AsyncProcessor
 from quorumlog.client.transaction.transaction import AsyncTransaction, TransactorPool
 from quorumlog.client.wire.link import WireLink
+from quorumlog.proto import dead_letters as letter_headers
+from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.delays import READY, TOPIC_HEADER
 from quorumlog.proto.protocol import DEFAULT_SERVERS, MIB, RECORD_BYTES_MAX
 
 
-class AsyncClient(AsyncAdmin):
+class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
     """A cluster, seen from a program.
 
         async with AsyncClient("host1:9650,host2:9650") as client:
@@ -88,7 +94,7 @@ class AsyncClient(AsyncAdmin):
             cluster,
         )
         given = with_given(options, config or {}, CLIENT_NAMES)
-        super().__init__(Connection(given, WireLink(given.client_id, given.tls)))
+        self._connection = Connection(given, WireLink(given.client_id, given.tls))
         forking.keep_in_children(self._connection)
 
     @cached_property  # an embedded log makes its connection itself
@@ -134,11 +140,34 @@ class AsyncClient(AsyncAdmin):
 
     async def close(self) -> None:
         """Flush and close the producers and consumers, then the connections. Raises as flush() does."""
-        conclude_consumers(self._connection)
+        self._conclude_consumers()
         await self._end(None)
 
+    def _conclude_consumers(self) -> None:
+        """Tell the consumers that close() was called. Call this in the application's thread or task."""
+        ending = Ending.of_close()
+        for part in list(self._connection.consumers):
+            if isinstance(part, AsyncConsumer):
+                part._core.handover.conclude(ending)
+
     async def _end(self, error: BaseException | None) -> None:
-        await close_all(self._connection, error)
+        """Close all producers and consumers, even if some fail. After an `error` they wait only briefly."""
+        connection = self._connection
+        if connection.is_beyond_closing:
+            await connection.close()
+            return
+        connection.check_here()
+        kind = None if error is None else type(error)
+        parts = [*connection.producers, *connection.consumers]
+        try:
+            ended = await asyncio.gather(
+                *(part.__aexit__(kind, error, None) for part in parts), return_exceptions=True
+            )
+        finally:
+            await connection.close()
+        for failure in ended:
+            if failure is not None:
+                raise failure
 
     # Producing and consuming.
 
@@ -392,7 +421,40 @@ class AsyncClient(AsyncAdmin):
 
         Other readers of the topic get nothing. Letters that come meanwhile stay. Raises UnknownGroup.
         """
-        return await redrive(self, arguments.text("name", name))
+        # The dead letters are read as a queue of their own. One transaction acknowledges a letter and writes
+        # its new job, so concurrent calls cannot redrive it twice.
+        group = arguments.text("name", name)
+        request = service_pb2.DescribeGroupRequest(group=group, after=[self.session_token])
+        described = await self._connection.call(request)
+        if described.kind != entry_pb2.GROUP_QUEUE or not described.dead_letters:
+            return 0
+        opened = await self._connection.write(service_pb2.OpenDelaysRequest(group=group))
+        ends = await self.end_offsets(described.dead_letters)
+        moved = 0
+
+        async def move(job: AsyncJob[Any, Any]) -> None:
+            nonlocal moved
+            about = {key: value for key, value in job.headers if key.startswith(letter_headers.PREFIX)}
+            if job.record.offset >= ends.get(job.record.partition, 0):  # it arrived after the call began
+                job._is_settled = True
+            elif about.get(letter_headers.GROUP_HEADER, b"").decode() != group:
+                await job.ack()
+            else:
+                headers = [(key, value) for key, value in job.headers if key not in about]
+                headers.append((TOPIC_HEADER, about[letter_headers.TOPIC_HEADER]))
+                async with self.transaction() as transaction:
+                    transaction.send(
+                        opened.topic, job.value, job.key, headers, READY, job.record.timestamp_ms
+                    )
+                    transaction.ack(job)
+                moved += 1
+
+        letters_group = f"{group}.redrive"
+        letters = self.queue(described.dead_letters, group=letters_group, concurrency=10, idle_ms=1_000)
+        async with letters:
+            await self.configure_group(letters_group, expires_after_ms=0)  # it records which were redriven
+            await letters.run(move)
+        return moved
 
     def table(
         self,
@@ -406,7 +468,10 @@ class AsyncClient(AsyncAdmin):
     ) -> AsyncTable[K, V]:
         """Return a table: see AsyncTable. `store`: a file to keep it in. Others: see producer()."""
         serdes = Serdes(key_serializer, value_serializer, key_deserializer, value_deserializer)
-        return AsyncTable(self, topic, MemoryStore() if store is None else FileStore(store), serdes)
+        entries = MemoryStore() if store is None else FileStore(store)
+        return AsyncTable(
+            self._connection, topic, entries, serdes, lambda: self._shared_producer, self.transaction
+        )
 
     # Transactions.
 
@@ -442,3 +507,8 @@ class AsyncClient(AsyncAdmin):
         """
         options = TransactionOptions(compression_type, partitioner, key_serializer, value_serializer)
         return AsyncOutbox(self._connection, arguments.text("name", name), options, delivery_timeout_ms)
+
+
+def connection_of(client: AsyncClient) -> Connection:
+    """Return a client's connection, for backups and copies, which send requests that the API lacks."""
+    return client._connection

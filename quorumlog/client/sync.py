@@ -50,7 +50,6 @@ from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition
-from quorumlog.client.closing import conclude_consumers
 from quorumlog.client.connection.endpoints import Route
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.consumer.consumer import WAIT_MS, AsyncConsumer, count_of
@@ -59,10 +58,7 @@ from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.options import After, Consistency, End
-from quorumlog.client.consumer.starts import (
-    Moment,
-    Start,
-)
+from quorumlog.client.consumer.starts import Moment, Start
 from quorumlog.client.producer.deliveries import BatchDelivery, Delivery, OnDelivery
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.client.producer.partitioner import Partitioner
@@ -917,558 +913,6 @@ def _stepped(thread: LoopThread, records: AsyncIterator[Record[K, V]]) -> Iterat
         yield thread.run(step())
 
 
-class GroupAdmin(Surface):
-    """The part of Client that looks at consumer groups and changes them."""
-
-    def __init__(self, thread: LoopThread, client: AsyncClient) -> None:
-        self._thread = thread
-        self._client = client
-
-    def list_groups(self, *, consistency: Consistency = "session") -> list[GroupSummary]:
-        """Return all consumer groups, ascending by name."""
-        return self._thread.run(self._client.list_groups(consistency=consistency))
-
-    def describe_group(self, name: str, *, consistency: Consistency = "session") -> Group:
-        """Return a group's members, offsets, lag and last events. Raises UnknownGroup."""
-        return self._thread.run(self._client.describe_group(name, consistency=consistency))
-
-    def seek_group(
-        self, name: str, to: Start | Offsets, *, topics: Iterable[str] | None = None
-    ) -> dict[TopicPartition, int]:
-        """Have a group go on elsewhere, also while it reads; return the new offsets. Raises UnknownGroup.
-
-        `to`: an offset for each (topic, partition), or anything that a consumer's `start` may be, for all
-        partitions of the group, or of `topics`. What consumers have in hand now can no longer be committed.
-        """
-        return self._thread.run(self._client.seek_group(name, to, topics=topics))
-
-    def group_offsets_at(
-        self, name: str, to: Start, *, topics: Iterable[str] | None = None
-    ) -> dict[TopicPartition, int]:
-        """Return where seek_group() would have the group go on. Raises UnknownGroup."""
-        return self._thread.run(self._client.group_offsets_at(name, to, topics=topics))
-
-    def commit_offsets(self, group: str, offsets: Offsets) -> None:
-        """Set offsets of partitions that no consumer of the group has. The group is made if there is none.
-
-        For programs that choose their partitions themselves. Raises GroupFenced if a consumer has one.
-        """
-        self._thread.run(self._client.commit_offsets(group, offsets))
-
-    def configure_group(
-        self,
-        name: str,
-        *,
-        start: Start | None = None,
-        assignor: Assignor | None = None,
-        expires_after_ms: int | Literal["default"] | None = None,
-        stall_ms: int | None = None,
-        max_attempts: int | None = None,
-        dead_letters: str | None = None,
-        handler_timeout_ms: int | None = None,
-        max_in_flight: int | None = None,
-        max_per_second: int | None = None,
-        max_age_ms: int | None = None,
-        weights: Mapping[str, int] | None = None,
-    ) -> None:
-        """Change the settings that are given. Raises UnknownGroup, UnknownTopic.
-
-        `start`: "earliest", "latest" or a time: where it begins in a partition that it has not read.
-        `assignor`: "sticky" moves as little as it can; "range" gives equal partition numbers of several
-        topics to one consumer. `expires_after_ms`: deleted if no one uses it for so long; 0: never;
-        "default": 30 days, or one if it never had a partition.
-        `stall_ms`: others get the partitions of a consumer whose program has asked for no record for so long;
-        0, the default: never.
-
-        Of a queue; 0 is the default, or no limit. `max_attempts`: then a record goes to the topic
-        `dead_letters` ("": none). `handler_timeout_ms`: for one job, 10 minutes by default. `max_in_flight`:
-        jobs in hand, all together. `max_per_second`: jobs given out. `max_age_ms`: older records are left
-        out. `weights`: how many jobs of a topic for each one of a topic of weight 1.
-        """
-        self._thread.run(
-            self._client.configure_group(
-                name,
-                start=start,
-                assignor=assignor,
-                expires_after_ms=expires_after_ms,
-                stall_ms=stall_ms,
-                max_attempts=max_attempts,
-                dead_letters=dead_letters,
-                handler_timeout_ms=handler_timeout_ms,
-                max_in_flight=max_in_flight,
-                max_per_second=max_per_second,
-                max_age_ms=max_age_ms,
-                weights=weights,
-            )
-        )
-
-    def pause_group(self, name: str, for_ms: int | None = None, reason: str = "") -> None:
-        """Have a queue give out no jobs, for so long or until resume_group(). Raises UnknownGroup."""
-        self._thread.run(self._client.pause_group(name, for_ms, reason))
-
-    def resume_group(self, name: str) -> None:
-        """Have a queue go on. Raises UnknownGroup."""
-        self._thread.run(self._client.resume_group(name))
-
-    def peek_group(
-        self, name: str, which: QueuePart = "ready", *, max_records: int = 10
-    ) -> list[QueuedRecord]:
-        """Return jobs of a queue that are "ready", "delayed", "in_flight" or "dead", and change nothing.
-
-        Raises UnknownGroup, InvalidRequest if it is no queue.
-        """
-        return self._thread.run(self._client.peek_group(name, which, max_records=max_records))
-
-    def delete_group(self, name: str) -> None:
-        """Delete a group and its offsets. Raises UnknownGroup, GroupNotEmpty."""
-        self._thread.run(self._client.delete_group(name))
-
-
-class TopicAdmin(GroupAdmin):
-    """The part of Client that looks at topics and changes them."""
-
-    def create_topic(
-        self,
-        name: str,
-        partitions: int = 1,
-        *,
-        cleanup: Cleanup | None = None,
-        retention: Duration | None = None,
-        retention_ms: int | None = None,
-        retention_bytes: int | str | None = None,
-        retention_records: int | None = None,
-        min_compaction_lag: Duration | None = None,
-        max_compaction_lag: Duration | None = None,
-        delete_retention: Duration | None = None,
-        max_record_bytes: int | str | None = None,
-        key_guards: bool | None = None,
-        config: Mapping[str, Any] | None = None,
-    ) -> Topic:
-        """Create a topic. Raises TopicExists, InvalidName.
-
-        Without limits, records are kept for ever. `retention`: so long at least, a timedelta or "7d"; or
-        `retention_ms`. `retention_bytes`, `retention_records`: so much of the newest in each partition, as it
-        is stored. `max_record_bytes`: the most that a record may have in key, value and headers; it cannot
-        raise the nodes' `limits.record_bytes`. A size is a number of bytes, or text such as "10GB".
-        `config`: options by name, dotted or not, also Kafka's if they mean the same.
-
-        `cleanup="compact"`: of each key the newest record stays, within the limits. Records younger than
-        `min_compaction_lag` all stay; those older than `max_compaction_lag` (7 days) are compacted, however
-        few they are. A record without a value deletes its key, and stays for `delete_retention` (a day)
-        once it is all that is left of it.
-
-        `key_guards`: writes of other keys do not hold up the conditional writes of tables, nor fail a
-        transaction's expect_unchanged(). The leader then decodes each batch of the topic.
-        """
-        return self._thread.run(
-            self._client.create_topic(
-                name,
-                partitions,
-                cleanup=cleanup,
-                retention=retention,
-                retention_ms=retention_ms,
-                retention_bytes=retention_bytes,
-                retention_records=retention_records,
-                min_compaction_lag=min_compaction_lag,
-                max_compaction_lag=max_compaction_lag,
-                delete_retention=delete_retention,
-                max_record_bytes=max_record_bytes,
-                key_guards=key_guards,
-                config=config,
-            )
-        )
-
-    def alter_topic(
-        self,
-        name: str,
-        *,
-        cleanup: Cleanup | None = None,
-        retention: Duration | None = None,
-        retention_ms: int | None = None,
-        retention_bytes: int | str | None = None,
-        retention_records: int | None = None,
-        min_compaction_lag: Duration | None = None,
-        max_compaction_lag: Duration | None = None,
-        delete_retention: Duration | None = None,
-        max_record_bytes: int | str | None = None,
-        key_guards: bool | None = None,
-        config: Mapping[str, Any] | None = None,
-    ) -> Topic:
-        """Change the limits that are given; 0 or "0s": no limit any more. Others: see create_topic().
-
-        What is beyond a new limit can no longer be read within seconds. Raises UnknownTopic.
-        """
-        return self._thread.run(
-            self._client.alter_topic(
-                name,
-                cleanup=cleanup,
-                retention=retention,
-                retention_ms=retention_ms,
-                retention_bytes=retention_bytes,
-                retention_records=retention_records,
-                min_compaction_lag=min_compaction_lag,
-                max_compaction_lag=max_compaction_lag,
-                delete_retention=delete_retention,
-                max_record_bytes=max_record_bytes,
-                key_guards=key_guards,
-                config=config,
-            )
-        )
-
-    def undo_compaction(self, name: str) -> Topic:
-        """Have all records back that the compactions of the last hour have taken out of a topic.
-
-        It is not compacted any more then: alter_topic(name, cleanup="compact") begins again.
-        """
-        return self._thread.run(self._client.undo_compaction(name))
-
-    def add_partitions(self, name: str, partitions: int, *, force: bool = False) -> Topic:
-        """Have a topic consist of so many partitions from now on. Raises UnknownTopic.
-
-        Records with a key may go to another partition than before. Consumer groups read new partitions from
-        their first record. `force`: also of a compacted topic, where the older values of such keys stay,
-        or of one with key guards.
-        """
-        return self._thread.run(self._client.add_partitions(name, partitions, force=force))
-
-    def trim_topic(self, name: str, before: Start, *, partition: int | None = None) -> Topic:
-        """Delete the records before some place, in one partition or in each. Raises UnknownTopic.
-
-        `before`: anything that a consumer's `start` may be. No one can read them any more, at once.
-        """
-        return self._thread.run(self._client.trim_topic(name, before, partition=partition))
-
-    def redact(self, name: str, partition: int, offset: int) -> Topic:
-        """Hide a record for good, such as a person's data. Raises UnknownTopic, InvalidRequest.
-
-        No node that has heard of it serves the record any more, and its bytes leave the disks soon after. In
-        a compacted topic the older records of its key go, too, and `undo_compaction` cannot return to an
-        earlier state any more. Backups and other topics may still have the record.
-        """
-        return self._thread.run(self._client.redact(name, partition, offset))
-
-    def ensure_topic(
-        self,
-        name: str,
-        partitions: int = 1,
-        *,
-        cleanup: Cleanup | None = None,
-        retention: Duration | None = None,
-        retention_ms: int | None = None,
-        retention_bytes: int | str | None = None,
-        retention_records: int | None = None,
-        min_compaction_lag: Duration | None = None,
-        max_compaction_lag: Duration | None = None,
-        delete_retention: Duration | None = None,
-        max_record_bytes: int | str | None = None,
-        key_guards: bool | None = None,
-        config: Mapping[str, Any] | None = None,
-    ) -> Topic:
-        """Return the topic, created if there is none; one that is there stays as it is.
-
-        Limits: see create_topic().
-        """
-        return self._thread.run(
-            self._client.ensure_topic(
-                name,
-                partitions,
-                cleanup=cleanup,
-                retention=retention,
-                retention_ms=retention_ms,
-                retention_bytes=retention_bytes,
-                retention_records=retention_records,
-                min_compaction_lag=min_compaction_lag,
-                max_compaction_lag=max_compaction_lag,
-                delete_retention=delete_retention,
-                max_record_bytes=max_record_bytes,
-                key_guards=key_guards,
-                config=config,
-            )
-        )
-
-    def delete_topic(self, name: str) -> None:
-        """Delete a topic and its records. Raises UnknownTopic."""
-        self._thread.run(self._client.delete_topic(name))
-
-    def describe_topic(self, name: str, *, consistency: Consistency = "session") -> Topic:
-        """Return a topic's partitions and offsets. Raises UnknownTopic."""
-        return self._thread.run(self._client.describe_topic(name, consistency=consistency))
-
-    def list_topics(self, *, consistency: Consistency = "session") -> list[Topic]:
-        """Return all topics, ascending by name."""
-        return self._thread.run(self._client.list_topics(consistency=consistency))
-
-    def measure_topic(self, name: str) -> tuple[PartitionMeasure, ...]:
-        """Return how much of a topic the asked node stores, and from when to when. Raises UnknownTopic."""
-        return self._thread.run(self._client.measure_topic(name))
-
-    def beginning_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
-        """Return each partition's first readable offset."""
-        return self._thread.run(self._client.beginning_offsets(topic, consistency=consistency))
-
-    def end_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
-        """Return each partition's offset after the last readable record."""
-        return self._thread.run(self._client.end_offsets(topic, consistency=consistency))
-
-    def offsets_for_time(
-        self, topic: str, moment: Moment, *, consistency: Consistency = "session"
-    ) -> dict[int, int]:
-        """Return each partition's first offset appended at or after `moment`, or its end.
-
-        `moment`: a datetime, milliseconds since 1970, or how long ago: a timedelta or "-1h30m".
-        """
-        return self._thread.run(self._client.offsets_for_time(topic, moment, consistency=consistency))
-
-
-class Admin(TopicAdmin):
-    """The part of Client that looks at a cluster and changes it."""
-
-    @property
-    def session_token(self) -> Token:
-        """The token of this client's writes: with `after=` it, other clients see them too."""
-        return self._client.session_token
-
-    def status(self, *, local: bool = False, node: str = "", timeout_ms: int = 0) -> ClusterStatus:
-        """Return the state of every node that answers, or with `local` of the asked one alone.
-
-        Without `node`, another one is asked if the first knows no leader: it may be cut off, or removed.
-        """
-        return self._thread.run(self._client.status(local=local, node=node, timeout_ms=timeout_ms))
-
-    def use_key(self, key_id: str, *, rewrite: bool = False) -> None:
-        """Encrypt new records with this key; "none" ends encryption.
-
-        `rewrite`: also write all stored records again, in the background; status() counts the
-        `topics_to_rewrite`. Raises InvalidRequest if a member lacks the key or does not answer.
-        """
-        self._thread.run(self._client.use_key(key_id, rewrite=rewrite))
-
-    def set_setting(self, key: str, value: str) -> None:
-        """Change a setting of the whole cluster, such as "log.retention_age" to "7d". Raises InvalidRequest.
-
-        `value`: as in a configuration file; "none" takes a limit away. With "default" the configurations of
-        the nodes count again. settings() shows which settings are `replicated`: those can be changed.
-
-        "log.time" with the value "now" sets the log's time back, as `quorumlog cluster rewind-time` does.
-        """
-        self._thread.run(self._client.set_setting(key, value))
-
-    def set_sync_policy(self, policy: SyncPolicy) -> None:
-        """Deprecated: use `set_setting("log.sync", policy)`. Raises UnknownOption."""
-        self._thread.run(self._client.set_sync_policy(policy))
-
-    def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
-        """Return what clients may do by the log, ascending by id; those in the nodes' files count beside."""
-        return self._thread.run(self._client.list_grants(consistency=consistency))
-
-    def list_roles(self, *, consistency: Consistency = "session") -> dict[str, Rights]:
-        """Return the roles that were made, by name."""
-        return self._thread.run(self._client.list_roles(consistency=consistency))
-
-    def grant(
-        self,
-        clients: str,
-        roles: Iterable[str],
-        *,
-        topics: Iterable[str] | None = None,
-        groups: Iterable[str] | None = None,
-        producers: Iterable[str] | None = None,
-    ) -> int:
-        """Let clients do something; return the grant's id, for revoke(). Raises InvalidRequest.
-
-        `clients`: a pattern for the names in their certificates. `roles`: "produce", "consume", "admin",
-        "redact", or a role that was made. `topics`, `groups`, `producers`: patterns; without `topics` it is
-        for everything. With the first grant all that is not granted is denied.
-        """
-        return self._thread.run(
-            self._client.grant(clients, roles, topics=topics, groups=groups, producers=producers)
-        )
-
-    def revoke(self, grant_id: int, *, last: bool = False) -> None:
-        """Take a grant back. Raises InvalidRequest.
-
-        Without any grant, certificates that have no roles may do everything: say if it may be the `last`.
-        """
-        self._thread.run(self._client.revoke(grant_id, last=last))
-
-    def set_role(
-        self,
-        name: str,
-        roles: Iterable[str],
-        *,
-        topics: Iterable[str] | None = None,
-        groups: Iterable[str] | None = None,
-        producers: Iterable[str] | None = None,
-    ) -> None:
-        """Make or change a role, which grants can name. Its rights: as for grant(). Raises InvalidRequest."""
-        self._thread.run(
-            self._client.set_role(name, roles, topics=topics, groups=groups, producers=producers)
-        )
-
-    def delete_role(self, name: str) -> None:
-        """Remove a role that no grant names any more. Raises InvalidRequest."""
-        self._thread.run(self._client.delete_role(name))
-
-    def list_users(self, *, consistency: Consistency = "session") -> tuple[User, ...]:
-        """Return the users, ascending by name."""
-        return self._thread.run(self._client.list_users(consistency=consistency))
-
-    def set_password(self, name: str, password: str) -> None:
-        """Create a user, or replace its password or token. It may do nothing until a grant names it.
-
-        The password needs at least 12 characters. Only SCRAM verifiers of it are sent. Raises UnknownOption.
-        """
-        self._thread.run(self._client.set_password(name, password))
-
-    def issue_token(self, name: str, *, expires_after: str | dt.timedelta | None = None) -> str:
-        """As set_password(), with a new random token. Returns the token; the cluster cannot show it again.
-
-        `expires_after`: such as "30d"; then the token stops working, also on open connections. None: never.
-        """
-        return self._thread.run(self._client.issue_token(name, expires_after=expires_after))
-
-    def delete_user(self, name: str) -> None:
-        """Remove a user; its streams end at their next message. Its grants stay. Raises InvalidRequest."""
-        self._thread.run(self._client.delete_user(name))
-
-    def check_access(
-        self, role: str = "", *, client: str = "", topic: str = "", group: str = "", producer: str = ""
-    ) -> AccessCheck:
-        """Say whether a client may do something, and why; by default this one.
-
-        Without topic, group or producer: for everything. Without `role`: which roles it has for anything.
-        """
-        return self._thread.run(
-            self._client.check_access(role, client=client, topic=topic, group=group, producer=producer)
-        )
-
-    def diagnose(self, node: str) -> Diagnosis:
-        """Return what a node, given by id or address, knows of itself: its last log lines, its files."""
-        return self._thread.run(self._client.diagnose(node))
-
-    def settings(self, node: str = "") -> tuple[Setting, ...]:
-        """Return the settings of the cluster, then those of a node, given by id or address, or of any."""
-        return self._thread.run(self._client.settings(node))
-
-    def sum_segments(
-        self, node: str, *, bytes_per_second: int = 0, through_index: int = 0
-    ) -> list[SegmentSum]:
-        """Have one node, given by id or address, read, verify and sum up its sealed segments.
-
-        The node reads at that rate; 0 leaves it to the node. It takes as long as it takes, if the node says
-        meanwhile that it is awake; else Timeout or ConnectionFailed is raised. With `through_index` the
-        entries up to that one count, also those of a segment that is not sealed.
-        """
-        return self._thread.run(
-            self._client.sum_segments(node, bytes_per_second=bytes_per_second, through_index=through_index)
-        )
-
-    def compare_replicas(self, *, bytes_per_second: int = 0) -> Comparison:
-        """Have every node sum up its sealed segments, one node after the other, and compare them.
-
-        Each reads at that rate; 0 leaves it to the node. Damage and silence are part of the answer.
-        """
-        return self._thread.run(self._client.compare_replicas(bytes_per_second=bytes_per_second))
-
-    def check_health(self, service: str = "", *, node: str = "", timeout_ms: int = 3_000) -> bool:
-        """Ask a node, given by id or address (or any), whether it serves: by the gRPC health protocol.
-
-        `service`: "" serves reads; "leader" leads; "voter" counts in elections; "intact" has nothing damaged.
-        Raises UnknownOption if there is no such service, ConnectionFailed or Timeout if the node is silent.
-        """
-        return self._thread.run(self._client.check_health(service, node=node, timeout_ms=timeout_ms))
-
-    def upgrade(self, level: int = 0) -> int:
-        """Raise the log's feature level, and return it; 0: as far as all members know.
-
-        It never falls again. Raises Unsupported, with the nodes that run an older version or do not answer.
-        """
-        return self._thread.run(self._client.upgrade(level))
-
-    def members(self) -> tuple[Member, ...]:
-        """Return the members, ascending by node id, as the leader has them."""
-        return self._thread.run(self._client.members())
-
-    def add_member(self, node_id: str, peer_address: str, *, timeout_ms: int = 60_000) -> tuple[Member, ...]:
-        """Add a node, wait until it is a full member, and return the members.
-
-        It is a learner until it has caught up. Raises MembershipRefused; OutcomeUnknown if it has not by
-        then: it goes on by itself, and a repeated call waits for it.
-        """
-        return self._thread.run(self._client.add_member(node_id, peer_address, timeout_ms=timeout_ms))
-
-    def remove_member(self, node_id: str, *, timeout_ms: int = 30_000) -> tuple[Member, ...]:
-        """Remove a node and return the members that are left. One that leads hands over first.
-
-        Raises UnknownNode, MembershipRefused, TransferFailed, OutcomeUnknown.
-        """
-        return self._thread.run(self._client.remove_member(node_id, timeout_ms=timeout_ms))
-
-    def set_member_address(
-        self, node_id: str, peer_address: str, *, timeout_ms: int = 30_000
-    ) -> tuple[Member, ...]:
-        """Change the address at which the other nodes connect to a member, and return the members.
-
-        Start the node at the new address first. Raises UnknownNode, MembershipRefused, OutcomeUnknown.
-        """
-        return self._thread.run(self._client.set_member_address(node_id, peer_address, timeout_ms=timeout_ms))
-
-    def transfer_leadership(self, target: str = "", *, timeout_ms: int = 0) -> str:
-        """Hand leadership to a node, or without `target` to the most advanced follower; return the leader.
-
-        Writes wait meanwhile, so `timeout_ms` is short: 2 s if it is 0. Raises UnknownNode,
-        TransferFailed.
-        """
-        return self._thread.run(self._client.transfer_leadership(target, timeout_ms=timeout_ms))
-
-    def check_stop(self, node_id: str) -> StopCheck:
-        """Ask the leader whether the cluster would go on without this node. Raises UnknownNode."""
-        return self._thread.run(self._client.check_stop(node_id))
-
-    def set_quota(
-        self,
-        clients: str,
-        *,
-        produce_bytes_per_s: int = 0,
-        consume_bytes_per_s: int = 0,
-        requests_per_s: int = 0,
-        max_groups: int = 0,
-        max_members: int = 0,
-    ) -> None:
-        """Limit what each of some clients may do; 0: no limit, all 0: no quota.
-
-        `clients`: a pattern for the names in their certificates, "billing-*", or for the addresses of those
-        without one, "ipv4:10.0.0.*". If several fit, the lowest limit counts. A client that writes, reads or
-        asks more in a second has to wait. `max_groups`: consumer groups that it has made, `max_members`:
-        consumers that it has in groups; both only for clients with a certificate.
-        """
-        self._thread.run(
-            self._client.set_quota(
-                clients,
-                produce_bytes_per_s=produce_bytes_per_s,
-                consume_bytes_per_s=consume_bytes_per_s,
-                requests_per_s=requests_per_s,
-                max_groups=max_groups,
-                max_members=max_members,
-            )
-        )
-
-    def list_quotas(self, *, consistency: Consistency = "session") -> list[Quota]:
-        """Return all quotas, ascending by their clients."""
-        return self._thread.run(self._client.list_quotas(consistency=consistency))
-
-    def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the names of outboxes and their marks, ascending by name."""
-        return self._thread.run(self._client.list_producers(consistency=consistency))
-
-    def forget_producer(self, name: str) -> None:
-        """Forget the name of an outbox and its mark: the next one starts from nothing.
-
-        Raises UnknownProducer.
-        """
-        self._thread.run(self._client.forget_producer(name))
-
-
 def _connect(thread: LoopThread, client: AsyncClient) -> None:
     try:
         thread.run(client.connect())
@@ -1477,7 +921,7 @@ def _connect(thread: LoopThread, client: AsyncClient) -> None:
         raise
 
 
-class Client(Admin):
+class Client(Surface):
     """A cluster, seen from a program without asyncio.
 
         with Client("host1:9650,host2:9650") as client:
@@ -1491,7 +935,7 @@ class Client(Admin):
     """
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._client._connection.description}>"
+        return repr(self._client).replace(type(self._client).__name__, type(self).__name__, 1)
 
     def __enter__(self) -> Client:
         self.connect()
@@ -1520,7 +964,7 @@ class Client(Admin):
 
         Raises UnknownOption with the nearest valid name.
         """
-        client = AsyncClient(
+        self._client = AsyncClient(
             bootstrap_servers,
             client_id=client_id,
             route=route,
@@ -1532,7 +976,7 @@ class Client(Admin):
             cluster=cluster,
             config=config,
         )
-        super().__init__(LoopThread.shared(), client)
+        self._thread = LoopThread.shared()
 
     def connect(self) -> None:
         """Reach a node that knows the leader; with require_leader=False, any node.
@@ -1545,7 +989,7 @@ class Client(Admin):
 
     def close(self) -> None:
         """Flush and close the producers and consumers, then the connections. Raises as flush() does."""
-        conclude_consumers(self._client._connection)
+        self._client._conclude_consumers()
         self._thread.end(self._client.close())
 
     def producer(
@@ -1880,3 +1324,539 @@ class Client(Admin):
                 value_serializer=value_serializer,
             ),
         )
+
+    def create_topic(
+        self,
+        name: str,
+        partitions: int = 1,
+        *,
+        cleanup: Cleanup | None = None,
+        retention: Duration | None = None,
+        retention_ms: int | None = None,
+        retention_bytes: int | str | None = None,
+        retention_records: int | None = None,
+        min_compaction_lag: Duration | None = None,
+        max_compaction_lag: Duration | None = None,
+        delete_retention: Duration | None = None,
+        max_record_bytes: int | str | None = None,
+        key_guards: bool | None = None,
+        config: Mapping[str, Any] | None = None,
+    ) -> Topic:
+        """Create a topic. Raises TopicExists, InvalidName.
+
+        Without limits, records are kept for ever. `retention`: so long at least, a timedelta or "7d"; or
+        `retention_ms`. `retention_bytes`, `retention_records`: so much of the newest in each partition, as it
+        is stored. `max_record_bytes`: the most that a record may have in key, value and headers; it cannot
+        raise the nodes' `limits.record_bytes`. A size is a number of bytes, or text such as "10GB".
+        `config`: options by name, dotted or not, also Kafka's if they mean the same.
+
+        `cleanup="compact"`: of each key the newest record stays, within the limits. Records younger than
+        `min_compaction_lag` all stay; those older than `max_compaction_lag` (7 days) are compacted, however
+        few they are. A record without a value deletes its key, and stays for `delete_retention` (a day)
+        once it is all that is left of it.
+
+        `key_guards`: writes of other keys do not hold up the conditional writes of tables, nor fail a
+        transaction's expect_unchanged(). The leader then decodes each batch of the topic.
+        """
+        return self._thread.run(
+            self._client.create_topic(
+                name,
+                partitions,
+                cleanup=cleanup,
+                retention=retention,
+                retention_ms=retention_ms,
+                retention_bytes=retention_bytes,
+                retention_records=retention_records,
+                min_compaction_lag=min_compaction_lag,
+                max_compaction_lag=max_compaction_lag,
+                delete_retention=delete_retention,
+                max_record_bytes=max_record_bytes,
+                key_guards=key_guards,
+                config=config,
+            )
+        )
+
+    def alter_topic(
+        self,
+        name: str,
+        *,
+        cleanup: Cleanup | None = None,
+        retention: Duration | None = None,
+        retention_ms: int | None = None,
+        retention_bytes: int | str | None = None,
+        retention_records: int | None = None,
+        min_compaction_lag: Duration | None = None,
+        max_compaction_lag: Duration | None = None,
+        delete_retention: Duration | None = None,
+        max_record_bytes: int | str | None = None,
+        key_guards: bool | None = None,
+        config: Mapping[str, Any] | None = None,
+    ) -> Topic:
+        """Change the limits that are given; 0 or "0s": no limit any more. Others: see create_topic().
+
+        What is beyond a new limit can no longer be read within seconds. Raises UnknownTopic.
+        """
+        return self._thread.run(
+            self._client.alter_topic(
+                name,
+                cleanup=cleanup,
+                retention=retention,
+                retention_ms=retention_ms,
+                retention_bytes=retention_bytes,
+                retention_records=retention_records,
+                min_compaction_lag=min_compaction_lag,
+                max_compaction_lag=max_compaction_lag,
+                delete_retention=delete_retention,
+                max_record_bytes=max_record_bytes,
+                key_guards=key_guards,
+                config=config,
+            )
+        )
+
+    def undo_compaction(self, name: str) -> Topic:
+        """Have all records back that the compactions of the last hour have taken out of a topic.
+
+        It is not compacted any more then: alter_topic(name, cleanup="compact") begins again.
+        """
+        return self._thread.run(self._client.undo_compaction(name))
+
+    def add_partitions(self, name: str, partitions: int, *, force: bool = False) -> Topic:
+        """Have a topic consist of so many partitions from now on. Raises UnknownTopic.
+
+        Records with a key may go to another partition than before. Consumer groups read new partitions from
+        their first record. `force`: also of a compacted topic, where the older values of such keys stay,
+        or of one with key guards.
+        """
+        return self._thread.run(self._client.add_partitions(name, partitions, force=force))
+
+    def trim_topic(self, name: str, before: Start, *, partition: int | None = None) -> Topic:
+        """Delete the records before some place, in one partition or in each. Raises UnknownTopic.
+
+        `before`: anything that a consumer's `start` may be. No one can read them any more, at once.
+        """
+        return self._thread.run(self._client.trim_topic(name, before, partition=partition))
+
+    def redact(self, name: str, partition: int, offset: int) -> Topic:
+        """Hide a record for good, such as a person's data. Raises UnknownTopic, InvalidRequest.
+
+        No node that has heard of it serves the record any more, and its bytes leave the disks soon after. In
+        a compacted topic the older records of its key go, too, and `undo_compaction` cannot return to an
+        earlier state any more. Backups and other topics may still have the record.
+        """
+        return self._thread.run(self._client.redact(name, partition, offset))
+
+    def ensure_topic(
+        self,
+        name: str,
+        partitions: int = 1,
+        *,
+        cleanup: Cleanup | None = None,
+        retention: Duration | None = None,
+        retention_ms: int | None = None,
+        retention_bytes: int | str | None = None,
+        retention_records: int | None = None,
+        min_compaction_lag: Duration | None = None,
+        max_compaction_lag: Duration | None = None,
+        delete_retention: Duration | None = None,
+        max_record_bytes: int | str | None = None,
+        key_guards: bool | None = None,
+        config: Mapping[str, Any] | None = None,
+    ) -> Topic:
+        """Return the topic, created if there is none; one that is there stays as it is.
+
+        Limits: see create_topic().
+        """
+        return self._thread.run(
+            self._client.ensure_topic(
+                name,
+                partitions,
+                cleanup=cleanup,
+                retention=retention,
+                retention_ms=retention_ms,
+                retention_bytes=retention_bytes,
+                retention_records=retention_records,
+                min_compaction_lag=min_compaction_lag,
+                max_compaction_lag=max_compaction_lag,
+                delete_retention=delete_retention,
+                max_record_bytes=max_record_bytes,
+                key_guards=key_guards,
+                config=config,
+            )
+        )
+
+    def delete_topic(self, name: str) -> None:
+        """Delete a topic and its records. Raises UnknownTopic."""
+        self._thread.run(self._client.delete_topic(name))
+
+    def describe_topic(self, name: str, *, consistency: Consistency = "session") -> Topic:
+        """Return a topic's partitions and offsets. Raises UnknownTopic."""
+        return self._thread.run(self._client.describe_topic(name, consistency=consistency))
+
+    def list_topics(self, *, consistency: Consistency = "session") -> list[Topic]:
+        """Return all topics, ascending by name."""
+        return self._thread.run(self._client.list_topics(consistency=consistency))
+
+    def measure_topic(self, name: str) -> tuple[PartitionMeasure, ...]:
+        """Return how much of a topic the asked node stores, and from when to when. Raises UnknownTopic."""
+        return self._thread.run(self._client.measure_topic(name))
+
+    def beginning_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
+        """Return each partition's first readable offset."""
+        return self._thread.run(self._client.beginning_offsets(topic, consistency=consistency))
+
+    def end_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
+        """Return each partition's offset after the last readable record."""
+        return self._thread.run(self._client.end_offsets(topic, consistency=consistency))
+
+    def offsets_for_time(
+        self, topic: str, moment: Moment, *, consistency: Consistency = "session"
+    ) -> dict[int, int]:
+        """Return each partition's first offset appended at or after `moment`, or its end.
+
+        `moment`: a datetime, milliseconds since 1970, or how long ago: a timedelta or "-1h30m".
+        """
+        return self._thread.run(self._client.offsets_for_time(topic, moment, consistency=consistency))
+
+    def list_groups(self, *, consistency: Consistency = "session") -> list[GroupSummary]:
+        """Return all consumer groups, ascending by name."""
+        return self._thread.run(self._client.list_groups(consistency=consistency))
+
+    def describe_group(self, name: str, *, consistency: Consistency = "session") -> Group:
+        """Return a group's members, offsets, lag and last events. Raises UnknownGroup."""
+        return self._thread.run(self._client.describe_group(name, consistency=consistency))
+
+    def seek_group(
+        self, name: str, to: Start | Offsets, *, topics: Iterable[str] | None = None
+    ) -> dict[TopicPartition, int]:
+        """Have a group go on elsewhere, also while it reads; return the new offsets. Raises UnknownGroup.
+
+        `to`: an offset for each (topic, partition), or anything that a consumer's `start` may be, for all
+        partitions of the group, or of `topics`. What consumers have in hand now can no longer be committed.
+        """
+        return self._thread.run(self._client.seek_group(name, to, topics=topics))
+
+    def group_offsets_at(
+        self, name: str, to: Start, *, topics: Iterable[str] | None = None
+    ) -> dict[TopicPartition, int]:
+        """Return where seek_group() would have the group go on. Raises UnknownGroup."""
+        return self._thread.run(self._client.group_offsets_at(name, to, topics=topics))
+
+    def commit_offsets(self, group: str, offsets: Offsets) -> None:
+        """Set offsets of partitions that no consumer of the group has. The group is made if there is none.
+
+        For programs that choose their partitions themselves. Raises GroupFenced if a consumer has one.
+        """
+        self._thread.run(self._client.commit_offsets(group, offsets))
+
+    def configure_group(
+        self,
+        name: str,
+        *,
+        start: Start | None = None,
+        assignor: Assignor | None = None,
+        expires_after_ms: int | Literal["default"] | None = None,
+        stall_ms: int | None = None,
+        max_attempts: int | None = None,
+        dead_letters: str | None = None,
+        handler_timeout_ms: int | None = None,
+        max_in_flight: int | None = None,
+        max_per_second: int | None = None,
+        max_age_ms: int | None = None,
+        weights: Mapping[str, int] | None = None,
+    ) -> None:
+        """Change the settings that are given. Raises UnknownGroup, UnknownTopic.
+
+        `start`: "earliest", "latest" or a time: where it begins in a partition that it has not read.
+        `assignor`: "sticky" moves as little as it can; "range" gives equal partition numbers of several
+        topics to one consumer. `expires_after_ms`: deleted if no one uses it for so long; 0: never;
+        "default": 30 days, or one if it never had a partition.
+        `stall_ms`: others get the partitions of a consumer whose program has asked for no record for so long;
+        0, the default: never.
+
+        Of a queue; 0 is the default, or no limit. `max_attempts`: then a record goes to the topic
+        `dead_letters` ("": none). `handler_timeout_ms`: for one job, 10 minutes by default. `max_in_flight`:
+        jobs in hand, all together. `max_per_second`: jobs given out. `max_age_ms`: older records are left
+        out. `weights`: how many jobs of a topic for each one of a topic of weight 1.
+        """
+        self._thread.run(
+            self._client.configure_group(
+                name,
+                start=start,
+                assignor=assignor,
+                expires_after_ms=expires_after_ms,
+                stall_ms=stall_ms,
+                max_attempts=max_attempts,
+                dead_letters=dead_letters,
+                handler_timeout_ms=handler_timeout_ms,
+                max_in_flight=max_in_flight,
+                max_per_second=max_per_second,
+                max_age_ms=max_age_ms,
+                weights=weights,
+            )
+        )
+
+    def pause_group(self, name: str, for_ms: int | None = None, reason: str = "") -> None:
+        """Have a queue give out no jobs, for so long or until resume_group(). Raises UnknownGroup."""
+        self._thread.run(self._client.pause_group(name, for_ms, reason))
+
+    def resume_group(self, name: str) -> None:
+        """Have a queue go on. Raises UnknownGroup."""
+        self._thread.run(self._client.resume_group(name))
+
+    def peek_group(
+        self, name: str, which: QueuePart = "ready", *, max_records: int = 10
+    ) -> list[QueuedRecord]:
+        """Return jobs of a queue that are "ready", "delayed", "in_flight" or "dead", and change nothing.
+
+        Raises UnknownGroup, InvalidRequest if it is no queue.
+        """
+        return self._thread.run(self._client.peek_group(name, which, max_records=max_records))
+
+    def delete_group(self, name: str) -> None:
+        """Delete a group and its offsets. Raises UnknownGroup, GroupNotEmpty."""
+        self._thread.run(self._client.delete_group(name))
+
+    @property
+    def session_token(self) -> Token:
+        """The token of this client's writes: with `after=` it, other clients see them too."""
+        return self._client.session_token
+
+    def status(self, *, local: bool = False, node: str = "", timeout_ms: int = 0) -> ClusterStatus:
+        """Return the state of every node that answers, or with `local` of the asked one alone.
+
+        Without `node`, another one is asked if the first knows no leader: it may be cut off, or removed.
+        """
+        return self._thread.run(self._client.status(local=local, node=node, timeout_ms=timeout_ms))
+
+    def use_key(self, key_id: str, *, rewrite: bool = False) -> None:
+        """Encrypt new records with this key; "none" ends encryption.
+
+        `rewrite`: also write all stored records again, in the background; status() counts the
+        `topics_to_rewrite`. Raises InvalidRequest if a member lacks the key or does not answer.
+        """
+        self._thread.run(self._client.use_key(key_id, rewrite=rewrite))
+
+    def set_setting(self, key: str, value: str) -> None:
+        """Change a setting of the whole cluster, such as "log.retention_age" to "7d". Raises InvalidRequest.
+
+        `value`: as in a configuration file; "none" takes a limit away. With "default" the configurations of
+        the nodes count again. settings() shows which settings are `replicated`: those can be changed.
+
+        "log.time" with the value "now" sets the log's time back, as `quorumlog cluster rewind-time` does.
+        """
+        self._thread.run(self._client.set_setting(key, value))
+
+    def set_sync_policy(self, policy: SyncPolicy) -> None:
+        """Deprecated: use `set_setting("log.sync", policy)`. Raises UnknownOption."""
+        self._thread.run(self._client.set_sync_policy(policy))
+
+    def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
+        """Return what clients may do by the log, ascending by id; those in the nodes' files count beside."""
+        return self._thread.run(self._client.list_grants(consistency=consistency))
+
+    def list_roles(self, *, consistency: Consistency = "session") -> dict[str, Rights]:
+        """Return the roles that were made, by name."""
+        return self._thread.run(self._client.list_roles(consistency=consistency))
+
+    def grant(
+        self,
+        clients: str,
+        roles: Iterable[str],
+        *,
+        topics: Iterable[str] | None = None,
+        groups: Iterable[str] | None = None,
+        producers: Iterable[str] | None = None,
+    ) -> int:
+        """Let clients do something; return the grant's id, for revoke(). Raises InvalidRequest.
+
+        `clients`: a pattern for the names in their certificates. `roles`: "produce", "consume", "admin",
+        "redact", or a role that was made. `topics`, `groups`, `producers`: patterns; without `topics` it is
+        for everything. With the first grant all that is not granted is denied.
+        """
+        return self._thread.run(
+            self._client.grant(clients, roles, topics=topics, groups=groups, producers=producers)
+        )
+
+    def revoke(self, grant_id: int, *, last: bool = False) -> None:
+        """Take a grant back. Raises InvalidRequest.
+
+        Without any grant, certificates that have no roles may do everything: say if it may be the `last`.
+        """
+        self._thread.run(self._client.revoke(grant_id, last=last))
+
+    def set_role(
+        self,
+        name: str,
+        roles: Iterable[str],
+        *,
+        topics: Iterable[str] | None = None,
+        groups: Iterable[str] | None = None,
+        producers: Iterable[str] | None = None,
+    ) -> None:
+        """Make or change a role, which grants can name. Its rights: as for grant(). Raises InvalidRequest."""
+        self._thread.run(
+            self._client.set_role(name, roles, topics=topics, groups=groups, producers=producers)
+        )
+
+    def delete_role(self, name: str) -> None:
+        """Remove a role that no grant names any more. Raises InvalidRequest."""
+        self._thread.run(self._client.delete_role(name))
+
+    def list_users(self, *, consistency: Consistency = "session") -> tuple[User, ...]:
+        """Return the users, ascending by name."""
+        return self._thread.run(self._client.list_users(consistency=consistency))
+
+    def set_password(self, name: str, password: str) -> None:
+        """Create a user, or replace its password or token. It may do nothing until a grant names it.
+
+        The password needs at least 12 characters. Only SCRAM verifiers of it are sent. Raises UnknownOption.
+        """
+        self._thread.run(self._client.set_password(name, password))
+
+    def issue_token(self, name: str, *, expires_after: str | dt.timedelta | None = None) -> str:
+        """As set_password(), with a new random token. Returns the token; the cluster cannot show it again.
+
+        `expires_after`: such as "30d"; then the token stops working, also on open connections. None: never.
+        """
+        return self._thread.run(self._client.issue_token(name, expires_after=expires_after))
+
+    def delete_user(self, name: str) -> None:
+        """Remove a user; its streams end at their next message. Its grants stay. Raises InvalidRequest."""
+        self._thread.run(self._client.delete_user(name))
+
+    def check_access(
+        self, role: str = "", *, client: str = "", topic: str = "", group: str = "", producer: str = ""
+    ) -> AccessCheck:
+        """Say whether a client may do something, and why; by default this one.
+
+        Without topic, group or producer: for everything. Without `role`: which roles it has for anything.
+        """
+        return self._thread.run(
+            self._client.check_access(role, client=client, topic=topic, group=group, producer=producer)
+        )
+
+    def diagnose(self, node: str) -> Diagnosis:
+        """Return what a node, given by id or address, knows of itself: its last log lines, its files."""
+        return self._thread.run(self._client.diagnose(node))
+
+    def settings(self, node: str = "") -> tuple[Setting, ...]:
+        """Return the settings of the cluster, then those of a node, given by id or address, or of any."""
+        return self._thread.run(self._client.settings(node))
+
+    def sum_segments(
+        self, node: str, *, bytes_per_second: int = 0, through_index: int = 0
+    ) -> list[SegmentSum]:
+        """Have one node, given by id or address, read, verify and sum up its sealed segments.
+
+        The node reads at that rate; 0 leaves it to the node. It takes as long as it takes, if the node says
+        meanwhile that it is awake; else Timeout or ConnectionFailed is raised. With `through_index` the
+        entries up to that one count, also those of a segment that is not sealed.
+        """
+        return self._thread.run(
+            self._client.sum_segments(node, bytes_per_second=bytes_per_second, through_index=through_index)
+        )
+
+    def compare_replicas(self, *, bytes_per_second: int = 0) -> Comparison:
+        """Have every node sum up its sealed segments, one node after the other, and compare them.
+
+        Each reads at that rate; 0 leaves it to the node. Damage and silence are part of the answer.
+        """
+        return self._thread.run(self._client.compare_replicas(bytes_per_second=bytes_per_second))
+
+    def check_health(self, service: str = "", *, node: str = "", timeout_ms: int = 3_000) -> bool:
+        """Ask a node, given by id or address (or any), whether it serves: by the gRPC health protocol.
+
+        `service`: "" serves reads; "leader" leads; "voter" counts in elections; "intact" has nothing damaged.
+        Raises UnknownOption if there is no such service, ConnectionFailed or Timeout if the node is silent.
+        """
+        return self._thread.run(self._client.check_health(service, node=node, timeout_ms=timeout_ms))
+
+    def upgrade(self, level: int = 0) -> int:
+        """Raise the log's feature level, and return it; 0: as far as all members know.
+
+        It never falls again. Raises Unsupported, with the nodes that run an older version or do not answer.
+        """
+        return self._thread.run(self._client.upgrade(level))
+
+    def members(self) -> tuple[Member, ...]:
+        """Return the members, ascending by node id, as the leader has them."""
+        return self._thread.run(self._client.members())
+
+    def add_member(self, node_id: str, peer_address: str, *, timeout_ms: int = 60_000) -> tuple[Member, ...]:
+        """Add a node, wait until it is a full member, and return the members.
+
+        It is a learner until it has caught up. Raises MembershipRefused; OutcomeUnknown if it has not by
+        then: it goes on by itself, and a repeated call waits for it.
+        """
+        return self._thread.run(self._client.add_member(node_id, peer_address, timeout_ms=timeout_ms))
+
+    def remove_member(self, node_id: str, *, timeout_ms: int = 30_000) -> tuple[Member, ...]:
+        """Remove a node and return the members that are left. One that leads hands over first.
+
+        Raises UnknownNode, MembershipRefused, TransferFailed, OutcomeUnknown.
+        """
+        return self._thread.run(self._client.remove_member(node_id, timeout_ms=timeout_ms))
+
+    def set_member_address(
+        self, node_id: str, peer_address: str, *, timeout_ms: int = 30_000
+    ) -> tuple[Member, ...]:
+        """Change the address at which the other nodes connect to a member, and return the members.
+
+        Start the node at the new address first. Raises UnknownNode, MembershipRefused, OutcomeUnknown.
+        """
+        return self._thread.run(self._client.set_member_address(node_id, peer_address, timeout_ms=timeout_ms))
+
+    def transfer_leadership(self, target: str = "", *, timeout_ms: int = 0) -> str:
+        """Hand leadership to a node, or without `target` to the most advanced follower; return the leader.
+
+        Writes wait meanwhile, so `timeout_ms` is short: 2 s if it is 0. Raises UnknownNode,
+        TransferFailed.
+        """
+        return self._thread.run(self._client.transfer_leadership(target, timeout_ms=timeout_ms))
+
+    def check_stop(self, node_id: str) -> StopCheck:
+        """Ask the leader whether the cluster would go on without this node. Raises UnknownNode."""
+        return self._thread.run(self._client.check_stop(node_id))
+
+    def set_quota(
+        self,
+        clients: str,
+        *,
+        produce_bytes_per_s: int = 0,
+        consume_bytes_per_s: int = 0,
+        requests_per_s: int = 0,
+        max_groups: int = 0,
+        max_members: int = 0,
+    ) -> None:
+        """Limit what each of some clients may do; 0: no limit, all 0: no quota.
+
+        `clients`: a pattern for the names in their certificates, "billing-*", or for the addresses of those
+        without one, "ipv4:10.0.0.*". If several fit, the lowest limit counts. A client that writes, reads or
+        asks more in a second has to wait. `max_groups`: consumer groups that it has made, `max_members`:
+        consumers that it has in groups; both only for clients with a certificate.
+        """
+        self._thread.run(
+            self._client.set_quota(
+                clients,
+                produce_bytes_per_s=produce_bytes_per_s,
+                consume_bytes_per_s=consume_bytes_per_s,
+                requests_per_s=requests_per_s,
+                max_groups=max_groups,
+                max_members=max_members,
+            )
+        )
+
+    def list_quotas(self, *, consistency: Consistency = "session") -> list[Quota]:
+        """Return all quotas, ascending by their clients."""
+        return self._thread.run(self._client.list_quotas(consistency=consistency))
+
+    def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
+        """Return the names of outboxes and their marks, ascending by name."""
+        return self._thread.run(self._client.list_producers(consistency=consistency))
+
+    def forget_producer(self, name: str) -> None:
+        """Forget the name of an outbox and its mark: the next one starts from nothing.
+
+        Raises UnknownProducer.
+        """
+        self._thread.run(self._client.forget_producer(name))

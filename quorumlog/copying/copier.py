@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from quorumlog.client.admin.describe import Topic
-from quorumlog.client.aio import AsyncClient
-from quorumlog.client.base.errors import GuardFailed, OffsetOutOfRange, Timeout, UnknownGroup
+from quorumlog.client.aio import AsyncClient, connection_of
+from quorumlog.client.base.errors import GuardFailed, OffsetOutOfRange, UnknownGroup
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.consumer import AsyncConsumer
@@ -19,10 +18,9 @@ from quorumlog.client.producer.core import CODECS
 from quorumlog.client.transaction.transactor import Conditions, Transactor
 from quorumlog.copying.ledger import OTHER_NAME, CopyRefused, Ledger, Position
 from quorumlog.copying.step import Step
-from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto import entry_pb2
 
 LOOK_S: Final = 5.0  # between two looks for new partitions of the source
-_NEW_CLUSTER_S: Final = 0.05
 _RECORDS_AT_ONCE: Final = 10_000
 # Not `max_record_bytes`: it may be lower than the size of older records.
 _SETTINGS: Final = [
@@ -56,7 +54,7 @@ class Copier:
         self._plan = plan
         self._warn = warn
         # Not client.transaction(): it may add headers of a trace, and takes no record above 1 MiB.
-        self._transactor = Transactor(target._connection)
+        self._transactor = Transactor(connection_of(target))
 
     async def run(self) -> None:
         """Copy up to the source's present end, or follow it. Raises CopyRefused, QuorumlogError."""
@@ -79,8 +77,8 @@ class Copier:
     async def _prepare(self, topic: Topic) -> Ledger:
         """Create the copy if there is none, and load its positions."""
         name, count = self._plan.new_name, len(topic.partitions)
-        cluster_id = await _cluster_id(self._source)
-        if name == topic.name and cluster_id == await _cluster_id(self._target):
+        cluster_id = await connection_of(self._source).cluster_id()
+        if name == topic.name and cluster_id == await connection_of(self._target).cluster_id():
             hint = "name the target cluster with --servers or --profile, or another topic with --as"
             raise CopyRefused("the source and the target are the same topic", hint=hint)
         await self._target.ensure_topic(name, count, config={key: getattr(topic, key) for key in _SETTINGS})
@@ -115,7 +113,7 @@ class Copier:
             if _shape(now) != _shape(topic):
                 return False
             await self._resume(consumer, now)
-            if partitions := await diverged(self._source._connection, topic.name, ledger.marks):
+            if partitions := await diverged(connection_of(self._source), topic.name, ledger.marks):
                 problem = (
                     f"{topic.name}/{partitions[0]} was rolled back: it has other records than were copied"
                 )
@@ -154,7 +152,7 @@ class Copier:
 
     async def _commit(self, step: Step, ledger: Ledger) -> None:
         batches = step.batches(ledger, CODECS[self._plan.compression], time.time_ns() // 1_000_000)
-        deadline = self._target._connection.deadline()
+        deadline = connection_of(self._target).deadline()
         await self._transactor.commit(batches, Conditions(step.guards(ledger)), deadline)
         self.positions |= step.after
         self.copied += step.count
@@ -182,15 +180,3 @@ class Copier:
 
 def _shape(topic: Topic) -> tuple[int, int]:
     return topic.topic_id, len(topic.partitions)
-
-
-async def _cluster_id(client: AsyncClient) -> bytes:
-    """Wait for it: a new cluster takes writes a moment before it has an id."""
-    request = service_pb2.StatusRequest(local=True)
-    deadline = client._connection.deadline()
-    while not deadline.is_over:
-        status: service_pb2.StatusResponse = await client._connection.call(request, to_leader=True)
-        if status.cluster_id:
-            return status.cluster_id
-        await asyncio.sleep(_NEW_CLUSTER_S)
-    raise Timeout("the cluster has no id yet", hint="check that all its nodes run: quorumlog cluster status")

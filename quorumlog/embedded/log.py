@@ -175,9 +175,6 @@ class EmbeddedLog(Client):
     def __enter__(self) -> Self:
         return self
 
-    def __repr__(self) -> str:
-        return repr(self._client).replace(AsyncEmbeddedLog.__name__, type(self).__name__, 1)
-
     @property
     def path(self) -> Path:
         """Its directory."""

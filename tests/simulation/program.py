@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 
 from google.protobuf.message import Message
 
-from quorumlog.client.admin.cluster import AsyncAdmin
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
@@ -135,7 +134,7 @@ class SimulatedClient(AsyncClient):
 
     def __init__(self, cluster: Cluster, loop: SimulatedLoop, addresses: list[str]) -> None:
         options = ConnectionOptions(addresses, attempt_timeout_ms=ATTEMPT_TIMEOUT_MS)
-        AsyncAdmin.__init__(self, Connection(options, SimulatedLink(cluster, loop)))
+        self._connection = Connection(options, SimulatedLink(cluster, loop))
 
 
 class Program:

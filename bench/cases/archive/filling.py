@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from quorumlog.client import AsyncClient
+from quorumlog.client.aio import connection_of
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import encode_columns
 
@@ -26,7 +27,7 @@ def batch_of(topic: str, keys: Keys, value: bytes) -> service_pb2.TopicBatch:
 async def write(client: AsyncClient, batches: Iterable[service_pb2.TopicBatch]) -> None:
     """Write some batches in one request: a producer would choose their size itself."""
     request = service_pb2.ProduceRequest(batches=batches)
-    await client._connection.call(request, write=True)
+    await connection_of(client).call(request, write=True)
 
 
 async def end_segment(client: AsyncClient, segment_bytes: int = SEGMENT_BYTES) -> None:

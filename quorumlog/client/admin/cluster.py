@@ -1,4 +1,4 @@
-"""AsyncAdmin: for operators, a cluster's state, settings and members."""
+"""AsyncClusterAdmin: the status, settings, members, access control and quotas of a cluster."""
 
 from __future__ import annotations
 
@@ -24,12 +24,14 @@ from quorumlog.client.admin.describe import (
     members_of,
 )
 from quorumlog.client.admin.replicas import compare_nodes, sum_segments
-from quorumlog.client.admin.topics import AsyncTopicAdmin
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User, grants_of, roles_of, wire_rights
 from quorumlog.client.base.duration import duration_ms
+from quorumlog.client.base.surface import Surface
+from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.node_route import NodeRoute
 from quorumlog.client.connection.tls import check_user, password_bytes
+from quorumlog.client.consumer.offsets import freshness
 from quorumlog.client.consumer.options import Consistency
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.login import scram
@@ -39,8 +41,10 @@ from quorumlog.proto.token import Token
 _PASSWORD_LENGTH_MIN = 12
 
 
-class AsyncAdmin(AsyncTopicAdmin):
-    """The part of AsyncClient that looks at a cluster and changes it."""
+class AsyncClusterAdmin(Surface):
+    """The methods of AsyncClient for the cluster as a whole."""
+
+    _connection: Connection
 
     @property
     def session_token(self) -> Token:
@@ -67,8 +71,7 @@ class AsyncAdmin(AsyncTopicAdmin):
         `topics_to_rewrite`. Raises InvalidRequest if a member lacks the key or does not answer.
         """
         request = arguments.request(service_pb2.UseKeyRequest, key_id=key_id, rewrite=rewrite)
-        answer = await self._connection.call(request, write=True)
-        self._connection.saw(answer.token)
+        await self._connection.write(request)
 
     async def set_setting(self, key: str, value: str) -> None:
         """Change a setting of the whole cluster, such as "log.retention_age" to "7d". Raises InvalidRequest.
@@ -79,8 +82,7 @@ class AsyncAdmin(AsyncTopicAdmin):
         "log.time" with the value "now" sets the log's time back, as `quorumlog cluster rewind-time` does.
         """
         request = arguments.request(service_pb2.SetSettingRequest, key=key, value=value)
-        answer = await self._connection.call(request, write=True)
-        self._connection.saw(answer.token)
+        await self._connection.write(request)
 
     async def set_sync_policy(self, policy: SyncPolicy) -> None:
         """Deprecated: use `set_setting("log.sync", policy)`. Raises UnknownOption."""
@@ -103,7 +105,9 @@ class AsyncAdmin(AsyncTopicAdmin):
         return roles_of(await self._describe_access(consistency))
 
     async def _describe_access(self, consistency: Consistency) -> service_pb2.DescribeAccessResponse:
-        request = arguments.request(service_pb2.DescribeAccessRequest, **self._fresh(consistency))
+        request = arguments.request(
+            service_pb2.DescribeAccessRequest, **freshness(self._connection, consistency)
+        )
         answer: service_pb2.DescribeAccessResponse = await self._connection.call(request)
         return answer
 
@@ -179,8 +183,7 @@ class AsyncAdmin(AsyncTopicAdmin):
         ]
         user = entry_pb2.User(name=name, verifiers=verifiers)
         request = service_pb2.ChangeAccessRequest(set_user=user, expires_after_ms=expires_after_ms)
-        answer = await self._connection.call(request, write=True)
-        self._connection.saw(answer.token)
+        answer = await self._connection.write(request)
         if expires_after_ms and not answer.expires_ms:
             raise errors.Unsupported(
                 "expires_after: the leader runs an older version: upgrade every node first"
@@ -205,8 +208,7 @@ class AsyncAdmin(AsyncTopicAdmin):
         await self._change_access(service_pb2.ChangeAccessRequest(set_user=entry_pb2.User(name=name)))
 
     async def _change_access(self, request: service_pb2.ChangeAccessRequest) -> int:
-        answer = await self._connection.call(request, write=True)
-        self._connection.saw(answer.token)
+        answer = await self._connection.write(request)
         return int(answer.grant_id)
 
     async def check_access(
@@ -307,14 +309,14 @@ class AsyncAdmin(AsyncTopicAdmin):
         deadline = self._connection.deadline(timeout_ms)
         request = arguments.request(service_pb2.AddMemberRequest, node_id=node_id, peer_address=peer_address)
         try:
-            answer = await self._connection.call(request, write=True, deadline=deadline)
+            answer = await self._connection.write(request, deadline)
         except errors.OutcomeUnknown as error:
             error.hint = (
                 f"{node_id} becomes a full member as soon as it runs and has caught up: ask again to wait "
                 f"for it, or undo it: quorumlog cluster remove {node_id}"
             )
             raise
-        return self._changed(answer)
+        return members_of(answer.members)
 
     async def remove_member(self, node_id: str, *, timeout_ms: int = 30_000) -> tuple[Member, ...]:
         """Remove a node and return the members that are left. One that leads hands over first.
@@ -324,12 +326,12 @@ class AsyncAdmin(AsyncTopicAdmin):
         deadline = self._connection.deadline(timeout_ms)
         request = arguments.request(service_pb2.RemoveMemberRequest, node_id=node_id)
         try:
-            answer = await self._connection.call(request, write=True, deadline=deadline)
+            answer = await self._connection.write(request, deadline)
         except errors.UnknownNode as error:
             if not error.repeated:
                 raise
             return await self.members()  # an attempt whose answer was lost has done it
-        return self._changed(answer)
+        return members_of(answer.members)
 
     async def set_member_address(
         self, node_id: str, peer_address: str, *, timeout_ms: int = 30_000
@@ -342,7 +344,7 @@ class AsyncAdmin(AsyncTopicAdmin):
         request = arguments.request(
             service_pb2.SetMemberAddressRequest, node_id=node_id, peer_address=peer_address
         )
-        return self._changed(await self._connection.call(request, write=True, deadline=deadline))
+        return members_of((await self._connection.write(request, deadline)).members)
 
     async def transfer_leadership(self, target: str = "", *, timeout_ms: int = 0) -> str:
         """Hand leadership to a node, or without `target` to the most advanced follower; return the leader.
@@ -361,10 +363,6 @@ class AsyncAdmin(AsyncTopicAdmin):
         request = arguments.request(service_pb2.CheckStopRequest, node_id=node_id)
         answer = await self._connection.call(request, to_leader=True)
         return StopCheck(node_id, answer.safe, answer.reason)
-
-    def _changed(self, answer: service_pb2.MembersResponse) -> tuple[Member, ...]:
-        self._connection.saw(answer.token)
-        return members_of(answer.members)
 
     # Quotas.
 
@@ -395,11 +393,13 @@ class AsyncAdmin(AsyncTopicAdmin):
             max_members=max_members,
         )
         request = service_pb2.SetQuotaRequest(quota=quota)
-        self._connection.saw((await self._connection.call(request, write=True)).token)
+        await self._connection.write(request)
 
     async def list_quotas(self, *, consistency: Consistency = "session") -> list[Quota]:
         """Return all quotas, ascending by their clients."""
-        answer = await self._connection.call(service_pb2.ListQuotasRequest(**self._fresh(consistency)))
+        answer = await self._connection.call(
+            service_pb2.ListQuotasRequest(**freshness(self._connection, consistency))
+        )
         return [
             Quota(
                 each.clients,
@@ -416,7 +416,9 @@ class AsyncAdmin(AsyncTopicAdmin):
 
     async def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
         """Return the names of outboxes and their marks, ascending by name."""
-        answer = await self._connection.call(service_pb2.ListProducersRequest(**self._fresh(consistency)))
+        answer = await self._connection.call(
+            service_pb2.ListProducersRequest(**freshness(self._connection, consistency))
+        )
         return [
             NamedProducer(each.name, each.mark, each.last_ms, each.identity, each.producer_id, each.epoch)
             for each in answer.producers
@@ -428,4 +430,4 @@ class AsyncAdmin(AsyncTopicAdmin):
         Raises UnknownProducer.
         """
         request = arguments.request(service_pb2.ForgetProducerRequest, name=name)
-        self._connection.saw((await self._connection.call(request, write=True)).token)
+        await self._connection.write(request)

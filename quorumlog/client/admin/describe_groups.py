@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Literal, TypeAlias, get_args
+from typing import Literal, TypeAlias, get_args
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import INT64_MAX, OFFSET_MAX, UINT32_MAX, text, whole_number
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
-from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.group.options import start_settings
-from quorumlog.client.consumer.offsets import look_up_all
 from quorumlog.client.consumer.starts import Start, parse_start
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PREFIX, READY
@@ -247,18 +245,6 @@ def wire_offsets(offsets: Offsets) -> list[service_pb2.GroupOffset]:
         )
         for partition, offset in ((parse_partition(each), offset) for each, offset in offsets.items())
     ]
-
-
-async def offsets_at(
-    connection: Connection, topics: Iterable[str], to: Start, freshness: Mapping[str, Any]
-) -> dict[TopicPartition, int]:
-    """Return the offset of a place in each partition of some topics. Raises UnknownTopic, UnknownOption."""
-    where = parse_start(to, name="to")
-    return {
-        TopicPartition(topic, number): offset
-        for topic in topics
-        for number, offset in (await look_up_all(connection, topic, where, freshness)).items()
-    }
 
 
 def _start_of(settings: entry_pb2.GroupSettings) -> str:

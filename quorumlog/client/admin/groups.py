@@ -13,34 +13,37 @@ from quorumlog.client.admin.describe_groups import (
     change_queue,
     changed_settings,
     group_of,
-    offsets_at,
     wire_offsets,
 )
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
 from quorumlog.client.connection.connection import Connection
-from quorumlog.client.consumer.options import Consistency, consistency_of
-from quorumlog.client.consumer.starts import Start
+from quorumlog.client.consumer.offsets import freshness, offsets_of
+from quorumlog.client.consumer.options import Consistency
+from quorumlog.client.consumer.starts import Start, parse_start
 from quorumlog.client.queue.view import QueuedRecord, QueuePart, QueueView
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import FOR_EVER_MS
 
 
 class AsyncGroupAdmin(Surface):
-    """The part of AsyncClient that looks at consumer groups and changes them."""
+    """The methods of AsyncClient for consumer groups and queues."""
 
-    def __init__(self, connection: Connection) -> None:
-        self._connection = connection
+    _connection: Connection
 
     async def list_groups(self, *, consistency: Consistency = "session") -> list[GroupSummary]:
         """Return all consumer groups, ascending by name."""
-        answer = await self._connection.call(service_pb2.ListGroupsRequest(**self._fresh(consistency)))
+        answer = await self._connection.call(
+            service_pb2.ListGroupsRequest(**freshness(self._connection, consistency))
+        )
         return [_summary(each) for each in answer.groups]
 
     async def describe_group(self, name: str, *, consistency: Consistency = "session") -> Group:
         """Return a group's members, offsets, lag and last events. Raises UnknownGroup."""
-        request = arguments.request(service_pb2.DescribeGroupRequest, group=name, **self._fresh(consistency))
+        request = arguments.request(
+            service_pb2.DescribeGroupRequest, group=name, **freshness(self._connection, consistency)
+        )
         return group_of(await self._connection.call(request))
 
     async def seek_group(
@@ -53,7 +56,7 @@ class AsyncGroupAdmin(Surface):
         """
         offsets = to if isinstance(to, Mapping) else await self.group_offsets_at(name, to, topics=topics)
         request = arguments.request(service_pb2.SeekGroupRequest, group=name, offsets=wire_offsets(offsets))
-        self._connection.saw((await self._connection.call(request, write=True)).token)
+        await self._connection.write(request)
         return {parse_partition(each): offset for each, offset in offsets.items()}
 
     async def group_offsets_at(
@@ -63,7 +66,12 @@ class AsyncGroupAdmin(Surface):
         if topics is None:
             group = await self.describe_group(name)
             topics = dict.fromkeys(partition.topic for partition in group.partitions)
-        return await offsets_at(self._connection, topics, to, self._fresh("session"))
+        where = parse_start(to, name="to")
+        return {
+            TopicPartition(topic, number): offset
+            for topic in topics
+            for number, offset in (await offsets_of(self._connection, topic, "session", where)).items()
+        }
 
     async def commit_offsets(self, group: str, offsets: Offsets) -> None:
         """Set offsets of partitions that no consumer of the group has. The group is made if there is none.
@@ -73,7 +81,7 @@ class AsyncGroupAdmin(Surface):
         request = arguments.request(
             service_pb2.CommitOffsetsRequest, group=group, offsets=wire_offsets(offsets)
         )
-        self._connection.saw((await self._connection.call(request, write=True)).token)
+        await self._connection.write(request)
 
     async def configure_group(
         self,
@@ -152,7 +160,7 @@ class AsyncGroupAdmin(Surface):
 
     async def _current(self, name: str) -> Any:
         """Describe a group before its settings are written back: older ones would undo a change."""
-        fresh = self._fresh("linearizable")
+        fresh = freshness(self._connection, "linearizable")
         return await self._connection.call(
             arguments.request(service_pb2.DescribeGroupRequest, group=name, **fresh)
         )
@@ -163,17 +171,12 @@ class AsyncGroupAdmin(Surface):
         request = arguments.request(service_pb2.ConfigureGroupRequest, group=name, settings=settings)
         if dead_letters is not None:
             request.dead_letters = arguments.text("dead_letters", dead_letters)
-        self._connection.saw((await self._connection.call(request, write=True)).token)
+        await self._connection.write(request)
 
     async def delete_group(self, name: str) -> None:
         """Delete a group and its offsets. Raises UnknownGroup, GroupNotEmpty."""
         request = arguments.request(service_pb2.DeleteGroupRequest, group=name)
-        self._connection.saw((await self._connection.call(request, write=True)).token)
-
-    def _fresh(self, consistency: Consistency) -> dict[str, Any]:
-        """Return the fields that say how fresh an answer must be."""
-        after = () if consistency == "committed" else (self._connection.session,)
-        return {"consistency": consistency_of(consistency), "after": after}
+        await self._connection.write(request)
 
 
 def _summary(each: service_pb2.GroupSummary) -> GroupSummary:

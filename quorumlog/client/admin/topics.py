@@ -8,18 +8,18 @@ from typing import Any
 from google.protobuf.message import Message
 
 from quorumlog.client.admin.describe import PartitionMeasure, Topic, topic_description
-from quorumlog.client.admin.groups import AsyncGroupAdmin
 from quorumlog.client.admin.topic_limits import Cleanup, TopicLimits
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.duration import Duration
-from quorumlog.client.consumer.offsets import look_up_all
+from quorumlog.client.base.surface import Surface
+from quorumlog.client.connection.connection import Connection
+from quorumlog.client.consumer.offsets import freshness, offsets_of
 from quorumlog.client.consumer.options import Consistency
 from quorumlog.client.consumer.starts import (
     EARLIEST,
     LATEST,
     Moment,
     Start,
-    StartAt,
     parse_moment,
     parse_start,
 )
@@ -27,8 +27,10 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 
 
-class AsyncTopicAdmin(AsyncGroupAdmin):
-    """The part of AsyncClient that looks at topics and changes them."""
+class AsyncTopicAdmin(Surface):
+    """The methods of AsyncClient for topics."""
+
+    _connection: Connection
 
     async def create_topic(
         self,
@@ -88,8 +90,7 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
         return await self._change_topic(name, request, deadline)
 
     async def _change_topic(self, name: str, request: Message, deadline: Deadline | None = None) -> Topic:
-        answer = await self._connection.call(request, write=True, deadline=deadline)
-        self._connection.saw(answer.token)
+        answer = await self._connection.write(request, deadline)
         self._connection.topics.forget(name)
         return topic_description(answer.topic)
 
@@ -155,7 +156,7 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
         `before`: anything that a consumer's `start` may be. No one can read them any more, at once.
         """
         where = parse_start(before, name="before")
-        found = await look_up_all(self._connection, name, where, self._fresh("session"))
+        found = await offsets_of(self._connection, name, "session", where)
         if partition is not None:
             number = arguments.partition_number(partition)
             if number not in found:
@@ -223,8 +224,7 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
     async def delete_topic(self, name: str) -> None:
         """Delete a topic and its records. Raises UnknownTopic."""
         request = arguments.request(service_pb2.DeleteTopicRequest, name=name)
-        answer = await self._connection.call(request, write=True)
-        self._connection.saw(answer.token)
+        await self._connection.write(request)
         self._connection.topics.forget(name)
 
     async def describe_topic(self, name: str, *, consistency: Consistency = "session") -> Topic:
@@ -232,13 +232,15 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
         return await self._describe_topic(name, consistency, self._connection.deadline())
 
     async def _describe_topic(self, name: str, consistency: Consistency, deadline: Deadline) -> Topic:
-        request = arguments.request(service_pb2.DescribeTopicRequest, name=name, **self._fresh(consistency))
+        request = arguments.request(
+            service_pb2.DescribeTopicRequest, name=name, **freshness(self._connection, consistency)
+        )
         answer = await self._connection.call(request, deadline=deadline)
         return topic_description(answer.topic)
 
     async def list_topics(self, *, consistency: Consistency = "session") -> list[Topic]:
         """Return all topics, ascending by name."""
-        request = service_pb2.ListTopicsRequest(**self._fresh(consistency))
+        request = service_pb2.ListTopicsRequest(**freshness(self._connection, consistency))
         answer = await self._connection.call(request)
         return [topic_description(topic) for topic in answer.topics]
 
@@ -263,11 +265,11 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
 
     async def beginning_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
         """Return each partition's first readable offset."""
-        return await self._offsets(topic, consistency, EARLIEST)
+        return await offsets_of(self._connection, topic, consistency, EARLIEST)
 
     async def end_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
         """Return each partition's offset after the last readable record."""
-        return await self._offsets(topic, consistency, LATEST)
+        return await offsets_of(self._connection, topic, consistency, LATEST)
 
     async def offsets_for_time(
         self, topic: str, moment: Moment, *, consistency: Consistency = "session"
@@ -276,7 +278,4 @@ class AsyncTopicAdmin(AsyncGroupAdmin):
 
         `moment`: a datetime, milliseconds since 1970, or how long ago: a timedelta or "-1h30m".
         """
-        return await self._offsets(topic, consistency, parse_moment(moment))
-
-    async def _offsets(self, topic: str, consistency: Consistency, where: StartAt) -> dict[int, int]:
-        return await look_up_all(self._connection, topic, where, self._fresh(consistency))
+        return await offsets_of(self._connection, topic, consistency, parse_moment(moment))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.endpoints import Endpoints
-from quorumlog.client.connection.reaching import Connection
+from quorumlog.client.connection.reaching import LookAt
 from quorumlog.proto import service_pb2
 
 
@@ -21,7 +21,7 @@ class NodeRoute:
 
 
 async def find_route(
-    connection: Connection, endpoints: Endpoints, node_id: str, advertised: str, timeout_s: float
+    look_at: LookAt, endpoints: Endpoints, node_id: str, advertised: str, timeout_s: float
 ) -> NodeRoute:
     """Return the first of these that answers: the advertised address, an address that was given and is this
     node's, or one of a node that forwards. If none does, the advertised one.
@@ -29,7 +29,7 @@ async def find_route(
 
     async def status_at(address: str) -> service_pb2.StatusResponse:
         try:
-            return await connection.look_at(address, timeout_s)
+            return await look_at(address, timeout_s)
         except QuorumlogError:
             return service_pb2.StatusResponse()
 

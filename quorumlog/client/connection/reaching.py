@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
-from typing import Protocol
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TypeAlias
 
 from quorumlog.client.base import causes as known_causes
 from quorumlog.client.base import errors
@@ -22,19 +22,12 @@ MIN_LOOK_S = 0.05
 # Causes that do not pass in a moment. After any other a node is asked again until the time is over.
 _FINAL_CAUSES = (known_causes.TLS_FAILED, known_causes.NOT_GRPC)
 
-
-class Connection(Protocol):
-    """The calls that are used here."""
-
-    def random(self) -> float:
-        """Return a number between 0 and 1."""
-
-    async def look_at(self, address: str, timeout_s: float) -> service_pb2.StatusResponse:
-        """Return a node's own status. Raises QuorumlogError."""
+# Requests the status of the node at an address, with a timeout in seconds. Raises QuorumlogError.
+LookAt: TypeAlias = Callable[[str, float], Awaitable[service_pb2.StatusResponse]]
 
 
 async def reach(
-    connection: Connection, addresses: list[str], timeout_s: float, *, require_leader: bool
+    look_at: LookAt, random: Callable[[], float], addresses: list[str], timeout_s: float, require_leader: bool
 ) -> None:
     """Return as soon as one node answers (and, if that is required, knows the leader).
 
@@ -44,7 +37,7 @@ async def reach(
     deadline_s = time.monotonic() + timeout_s
     causes: dict[str, QuorumlogError] = {}
     asking = {
-        asyncio.create_task(_ask(connection, address, deadline_s, causes, require_leader=require_leader))
+        asyncio.create_task(_ask(look_at, random, address, deadline_s, causes, require_leader))
         for address in addresses
     }
     try:
@@ -60,18 +53,18 @@ async def reach(
 
 
 async def _ask(
-    connection: Connection,
+    look_at: LookAt,
+    random: Callable[[], float],
     address: str,
     deadline_s: float,
     causes: dict[str, QuorumlogError],
-    *,
     require_leader: bool,
 ) -> bool:
     """Return True when the node does, False when it will not or the time is over: `causes` says why."""
     failures = 0
     while failures == 0 or time.monotonic() < deadline_s:
         try:
-            status = await connection.look_at(address, max(MIN_LOOK_S, deadline_s - time.monotonic()))
+            status = await look_at(address, max(MIN_LOOK_S, deadline_s - time.monotonic()))
             if status.leader_id or not require_leader:
                 return True
             causes[address] = errors.NoLeader("", attempts=[Attempt(address, _no_leader(status))])
@@ -82,7 +75,7 @@ async def _ask(
             if _is_final(error):
                 return False
         failures += 1
-        pause_s = _BACKOFF.pause_s(failures, connection.random)
+        pause_s = _BACKOFF.pause_s(failures, random)
         await asyncio.sleep(min(pause_s, max(0.0, deadline_s - time.monotonic())))
     return False
 

@@ -4,36 +4,24 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from typing import Any, Protocol
-
-from google.protobuf.message import Message
+from collections.abc import Awaitable, Callable
+from typing import TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.token import NO_TOKEN, Token
 
-
-class Connection(Protocol):
-    """The call that describes topics."""
-
-    session: Token
-
-    def deadline(self, timeout_ms: int | None = None) -> Deadline:
-        """Return by when a call that begins now must have ended."""
-
-    async def call(self, request: Message, *, deadline: Deadline, suggesting: bool = True) -> Any:
-        """Call until one node answers well, or the time is up, or the answer is final."""
-
-    def saw(self, token: bytes) -> None:
-        """Remember a state that later reads must reflect."""
+# Describes a topic as of a token or later.
+Describe: TypeAlias = Callable[[str, Token, Deadline], Awaitable[service_pb2.TopicResponse]]
 
 
 class Topics:
     """Describes each topic once, and again after forget()."""
 
-    def __init__(self, connection: Connection) -> None:
-        self._connection = connection
+    def __init__(self, describe: Describe, default_deadline: Callable[[], Deadline]) -> None:
+        self._request_description = describe
+        self._default_deadline = default_deadline
         self._partitions: dict[str, int] = {}
         self._described_at: dict[str, Token] = {}  # topic -> token of the newest description
         self._ids: dict[str, int] = {}  # as of the same
@@ -43,7 +31,7 @@ class Topics:
 
     async def partitions(self, topic: str, *, fresh: bool = False, deadline: Deadline | None = None) -> int:
         """Return how many partitions a topic has. Raises UnknownTopic, Timeout."""
-        deadline = deadline or self._connection.deadline()
+        deadline = deadline or self._default_deadline()
         self._asking[topic] += 1
         try:
             await self._turn_to_describe(topic, deadline)  # first come, first served: senders stay in order
@@ -64,17 +52,7 @@ class Topics:
             raise errors.Timeout(f"{topic}: no node has described it in time") from None
 
     async def _describe(self, topic: str, deadline: Deadline) -> int:
-        # Never an older state than before: a topic of the same name may have been deleted since.
-        after = (self._connection.session, self.described_at(topic))
-        request = service_pb2.DescribeTopicRequest(name=topic, after=after)
-        try:
-            answer = await self._connection.call(request, deadline=deadline, suggesting=False)
-        except errors.UnknownTopic:
-            # The node may lag behind the topic's creation, or have just started: only a majority's No counts.
-            # Reads that follow, on any replica, must be as fresh.
-            request.consistency = service_pb2.CONSISTENCY_LINEARIZABLE
-            answer = await self._connection.call(request, deadline=deadline)
-            self._connection.saw(answer.token)
+        answer = await self._request_description(topic, self.described_at(topic), deadline)
         self._described_at[topic] = Token(answer.token)
         self._ids[topic] = answer.topic.topic_id
         self.record_limits.pop(topic, None)

@@ -7,6 +7,7 @@ from typing import Any
 
 from quorumlog.client.base.arguments import topic_name
 from quorumlog.client.connection.connection import Connection, Node
+from quorumlog.client.consumer.options import Consistency, consistency_of
 from quorumlog.client.consumer.starts import StartAt
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -41,15 +42,21 @@ async def look_up(
     return offsets, Token(answer.token)
 
 
-async def look_up_all(
-    connection: Connection, topic: str, where: StartAt, freshness: Mapping[str, Any]
+def freshness(connection: Connection, consistency: Consistency) -> dict[str, Any]:
+    """Return the fields of a read request that select this consistency level."""
+    after = () if consistency == "committed" else (connection.session,)
+    return {"consistency": consistency_of(consistency), "after": after}
+
+
+async def offsets_of(
+    connection: Connection, topic: str, consistency: Consistency, where: StartAt
 ) -> dict[int, int]:
     """Return the offset of one place in each partition of a topic. Raises UnknownTopic."""
-    deadline = connection.deadline()
+    fresh, deadline = freshness(connection, consistency), connection.deadline()
     topic = topic_name(topic)
     while True:
         count = await connection.topics.partitions(topic, deadline=deadline)
         wanted = [(partition, where) for partition in range(count)]
-        offsets, _ = await look_up(connection, topic, wanted, freshness, deadline=deadline)
+        offsets, _ = await look_up(connection, topic, wanted, fresh, deadline=deadline)
         if await connection.topics.partitions(topic, deadline=deadline) <= count:  # else it has grown
             return dict(enumerate(offsets))

@@ -21,13 +21,13 @@ class HandlerThread:
         self._calls: SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Outcome]] | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._serve, name="quorumlog-handler", daemon=True)
 
-    def call(self, function: Callable[..., Any], argument: object) -> asyncio.Future[Outcome]:
+    def call(self, function: Callable[..., Any], *arguments: object) -> asyncio.Future[Outcome]:
         """Call a function there, in the caller's context."""
         if self._thread.ident is None:
             self._thread.start()
         context = contextvars.copy_context()
         outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self._calls.put((lambda: context.run(function, argument), outcome))
+        self._calls.put((lambda: context.run(function, *arguments), outcome))
         return outcome
 
     def stop(self, grace_s: float) -> None:

@@ -6,17 +6,17 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from quorumlog.client.base import errors
+from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.history import diverged
+from quorumlog.client.consumer.offsets import offsets_of
+from quorumlog.client.consumer.options import Consistency, ConsumerOptions
+from quorumlog.client.consumer.starts import LATEST
 from quorumlog.client.table.store import Store
 from quorumlog.proto import service_pb2
-from quorumlog.proto.token import Token
-
-if TYPE_CHECKING:
-    from quorumlog.client.aio import AsyncClient
 
 logger = logging.getLogger("quorumlog.client")
 
@@ -24,8 +24,7 @@ RETRY_S: Final = 1.0  # after no node answered
 _WAIT_MS: Final = 1000  # so late it hears that it is at the end, if compaction has left no record there
 _LOOK_S: Final = 5.0  # between two looks for new partitions and redactions
 _LOADS_SHARE: Final = 10  # after a load, redactions cause no other for ten times as long
-_NEW_S: Final = 0.1
-_NEW_TIMES: Final = 20
+_CLUSTER_ID_WAIT_MS: Final = 2000
 
 
 class TableFollower:
@@ -37,13 +36,13 @@ class TableFollower:
     - It begins again if it may have missed a record: a delete among them would stay unknown for ever.
     """
 
-    def __init__(self, client: AsyncClient, topic: str, store: Store) -> None:
+    def __init__(self, connection: Connection, topic: str, store: Store) -> None:
         self.positions: dict[int, int] = {}
         self.has_key_guards = False  # as the topic was when following began
         self._whole_at: dict[int, int] = {}
         self._read_until_ms: dict[int, int] = {}  # no record of a partition with an earlier time will arrive
         self._ends: tuple[int, dict[int, int]] = 0, {}  # at the last look: the newest time read, and the ends
-        self._client = client
+        self._connection = connection
         self._topic = topic
         self._store = store
         self._moved = asyncio.Event()
@@ -59,8 +58,12 @@ class TableFollower:
             self._task.add_done_callback(lambda _: self._moved.set())
         await self._check()
         if not self._loaded:
-            await self.reach(await self._client.end_offsets(self._topic))
+            await self.catch_up("session")
             self._loaded = True
+
+    async def catch_up(self, consistency: Consistency) -> None:
+        """Return when the store has reached the topic's current end offsets."""
+        await self.reach(await offsets_of(self._connection, self._topic, consistency, LATEST))
 
     async def reach(self, ends: Mapping[int, int]) -> None:
         """Return when the store has all records before these offsets. Raises what ended the follower."""
@@ -115,22 +118,23 @@ class TableFollower:
     async def _follow(self) -> None:
         """Return when the topic has got more partitions, or a record was redacted."""
         now_s = asyncio.get_running_loop().time
-        topic, cluster_id = await self._described()
+        # After a restore, which changes the cluster's id, the same offsets may hold other records.
+        cluster_id = (await self._connection.cluster_id(_CLUSTER_ID_WAIT_MS)).hex()
+        topic = await self._described()
         self.has_key_guards = topic.settings.key_guards
         starts = {each.partition: each.start_offset for each in topic.partitions}
         source = f"{cluster_id}/{topic.name}/{topic.topic_id}/{topic.created_ms}"
         source += f"/{topic.redacted_at}" if topic.redacted_at else ""
         marks = self._store.open(source)
         is_trimmed = any(mark.offset < starts.get(partition, 0) for partition, mark in marks.items())
-        if not marks or is_trimmed or await diverged(self._client._connection, self._topic, marks):
+        if not marks or is_trimmed or await diverged(self._connection, self._topic, marks):
             self._begin_again()
             marks = self._store.open(source)
         known = {partition: mark.offset for partition, mark in marks.items()}
         self._read_until_ms = dict.fromkeys(starts, 0)
         self._ends = 0, {}
-        consumer: AsyncConsumer[bytes, bytes] = self._client.consumer(
-            self._topic, partitions=list(starts), strict=True
-        )
+        options = ConsumerOptions(partitions=list(starts), strict=True)
+        consumer: AsyncConsumer[bytes, bytes] = AsyncConsumer(self._connection, (self._topic,), options)
         async with consumer:
             for partition, offset in known.items():
                 await consumer.seek(self._topic, partition, offset)
@@ -155,7 +159,7 @@ class TableFollower:
         if now_s < self._look_at_s:
             return False
         self._look_at_s = now_s + _LOOK_S
-        topic, _ = await self._described()
+        topic = await self._described()
         self._purge(topic)
         is_redacted = topic.redacted_at > known.redacted_at and now_s >= self._reload_at_s
         return is_redacted or len(topic.partitions) > len(known.partitions)
@@ -170,17 +174,11 @@ class TableFollower:
         self._ends = max(self._read_until_ms.values()), ends
         self._store.purge(min(self._read_until_ms.values()))
 
-    async def _described(self) -> tuple[service_pb2.TopicDescription, str]:
-        """Return the topic, and the cluster's id: after a restore the same offsets may have other records."""
-        connection = self._client._connection
-        request = service_pb2.DescribeTopicRequest(name=self._topic, after=[connection.session])
-        for _ in range(_NEW_TIMES):
-            answer = await connection.call(request)
-            if cluster_id := Token(answer.token).birth_id:
-                break
-            await asyncio.sleep(_NEW_S)  # a cluster that has only begun has no id yet
-        connection.saw(answer.token)  # no replica from before a redaction may serve the load
-        return answer.topic, cluster_id.hex()
+    async def _described(self) -> service_pb2.TopicDescription:
+        request = service_pb2.DescribeTopicRequest(name=self._topic, after=[self._connection.session])
+        answer: service_pb2.TopicResponse = await self._connection.call(request)
+        self._connection.saw(answer.token)  # no replica from before a redaction may serve the load
+        return answer.topic
 
     async def _advance(self, consumer: AsyncConsumer[bytes, bytes], counts: Mapping[int, int]) -> None:
         """Take over the consumer's positions. `counts`: by partition, how many records came."""

@@ -5,14 +5,15 @@ from __future__ import annotations
 import inspect
 from collections.abc import AsyncIterator, Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal
+from typing import Any, Final, Generic, Literal
 
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.surface import Surface
+from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.consumer import AsyncConsumer
-from quorumlog.client.consumer.options import Consistency
+from quorumlog.client.consumer.options import Consistency, ConsumerOptions
 from quorumlog.client.producer.partitioner import partition_of_key
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.client.table.entry import TableEntry
@@ -20,9 +21,7 @@ from quorumlog.client.table.follower import TableFollower
 from quorumlog.client.table.serdes import Serdes
 from quorumlog.client.table.store import Store
 from quorumlog.client.transaction.commit import UNKNOWN_OFFSET
-
-if TYPE_CHECKING:
-    from quorumlog.client.aio import AsyncClient
+from quorumlog.client.transaction.transaction import AsyncTransaction
 
 _WAIT_MS: Final = 1000  # so late `changes()` notices new partitions
 
@@ -38,13 +37,22 @@ class AsyncTable(Surface, Generic[K, V]):
     Records without a key are left out; a value of None deletes the key.
     """
 
-    def __init__(self, client: AsyncClient, topic: str, store: Store, serdes: Serdes[K, V]) -> None:
-        self._connection = client._connection
-        self._client = client
+    def __init__(
+        self,
+        connection: Connection,
+        topic: str,
+        store: Store,
+        serdes: Serdes[K, V],
+        producer: Callable[[], AsyncProducer[bytes, bytes]],
+        transaction: Callable[[], AsyncTransaction[bytes, bytes]],
+    ) -> None:
+        self._connection = connection
+        self._producer = producer
+        self._transaction = transaction
         self._topic = arguments.topic_name(topic)
         self._store = store
         self._serdes = serdes
-        self._follower = TableFollower(client, self._topic, store)
+        self._follower = TableFollower(connection, self._topic, store)
         self._is_closed = False
 
     def __repr__(self) -> str:
@@ -87,7 +95,7 @@ class AsyncTable(Surface, Generic[K, V]):
         """Return a key's value and where it comes from, for put(); None: there is none. Others: see get()."""
         await self._loaded()
         if consistency != "committed":
-            await self._follower.reach(await self._client.end_offsets(self._topic, consistency=consistency))
+            await self._follower.catch_up(consistency)
         found = self._store.get(self._serdes.key_bytes(key))
         return None if found is None else self._serdes.entry(found)
 
@@ -111,12 +119,12 @@ class AsyncTable(Surface, Generic[K, V]):
         positions = positions or dict(self._follower.positions)  # it was not loaded before
         while True:  # once more whenever the topic has got partitions
             positions = dict.fromkeys(self._follower.positions, 0) | positions
-            consumer: AsyncConsumer[K, V] = self._client.consumer(
-                self._topic,
+            options = ConsumerOptions(
                 partitions=sorted(positions),
                 key_deserializer=self._serdes.key_deserializer,
                 value_deserializer=self._serdes.value_deserializer,
             )
+            consumer: AsyncConsumer[K, V] = AsyncConsumer(self._connection, (self._topic,), options)
             async with consumer:
                 for partition, offset in positions.items():
                     await consumer.seek(self._topic, partition, offset)
@@ -142,13 +150,11 @@ class AsyncTable(Surface, Generic[K, V]):
         if if_unchanged is False:
             found = self._store.get(raw)
             partition = None if found is None else found.partition
-            written = await self._client._shared_producer.send(self._topic, content, raw, partition=partition)
+            written = await self._producer().send(self._topic, content, raw, partition=partition)
         else:
             written = await self._put_if(raw, content, _place_of(if_unchanged))
         if written.offset == UNKNOWN_OFFSET:  # the response was lost
-            await self._follower.reach(
-                await self._client.end_offsets(self._topic, consistency="linearizable")
-            )
+            await self._follower.catch_up("linearizable")
         await self._follower.reach({written.partition: written.offset + 1})
         return written
 
@@ -171,9 +177,10 @@ class AsyncTable(Surface, Generic[K, V]):
         """Write unless the key may have a record that this table has not read. Raises GuardFailed."""
         position = self._follower.positions.get(partition, 0)
         if not self._follower.has_key_guards:
-            producer: AsyncProducer[bytes, bytes] = self._client._shared_producer
-            return await producer.send(self._topic, value, key, partition=partition, expected_end=position)
-        async with self._client.transaction() as transaction:
+            return await self._producer().send(
+                self._topic, value, key, partition=partition, expected_end=position
+            )
+        async with self._transaction() as transaction:
             transaction.expect_unchanged(self._topic, partition, key, position)
             transaction.send(self._topic, value, key, partition=partition)
         return transaction.result.records[0]

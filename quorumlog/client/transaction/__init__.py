@@ -6,6 +6,5 @@ transaction.py  AsyncTransaction, for one
 processor.py    AsyncProcessor: records of a group and what comes of them, each once
 handling.py     calls a function for each record, several at a time, with attempts and dead letters
 batch_run.py    runs those calls for one batch, and commits what is finished in steps
-handler_threads.py  the threads of handlers that are plain functions
 outbox.py       AsyncOutbox, for a relay that must repeat nothing after any crash
 """

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from functools import partial
 from typing import Any, Final, Protocol, TypeAlias
 
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp, callback, topic_name, whole_number
@@ -17,10 +16,10 @@ from quorumlog.client.base.errors import EncodingFailed, QuorumlogError, RecordT
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.retries import Backoff
 from quorumlog.client.connection.link import being_cancelled
+from quorumlog.client.queue.threads import HandlerThread
 from quorumlog.client.transaction.batch_run import BatchRun, Outcome
 from quorumlog.client.transaction.commit import TransactionOptions
 from quorumlog.client.transaction.content import Content
-from quorumlog.client.transaction.handler_threads import HandlerThreads
 from quorumlog.client.transaction.processor import AsyncProcessor
 from quorumlog.proto.dead_letters import OLD_NAMES, UNREAD_HEADER, dead_letter_headers
 
@@ -89,7 +88,8 @@ class Handling:
             while records := await processor._next_records():
                 await BatchRun(processor, records, calls).run(self.concurrency)
         finally:
-            calls.threads.close()
+            for thread in calls.threads:
+                thread.stop(0.0)
 
 
 class _Calls:
@@ -98,7 +98,8 @@ class _Calls:
     def __init__(
         self, how: Handling, processor: AsyncProcessor[Any, Any], random: Callable[[], float]
     ) -> None:
-        self.threads = HandlerThreads()
+        self.threads: list[HandlerThread] = []  # as many as there were concurrent calls
+        self._idle: list[HandlerThread] = []
         self._how = how
         self._group = processor._consumer._group.options.group
         self._random = random
@@ -173,7 +174,16 @@ class _Calls:
         return Outcome(results._content, attempts, reason or "unknown", has_record=not unread)
 
     async def _call_in_thread(self, record: _AnyRecord, results: Results) -> None:
-        returned = await self.threads.call(partial(self._how.handler, record, results))
+        if not self._idle:
+            self._idle.append(HandlerThread())
+            self.threads += self._idle
+        thread = self._idle.pop()
+        returned, error = await thread.call(self._how.handler, record, results)
+        self._idle.append(thread)  # not after a cancellation: the handler may still run
+        if isinstance(error, StopIteration):  # it cannot pass through a coroutine
+            raise RuntimeError("the handler raised StopIteration") from error
+        if error is not None:
+            raise error
         if inspect.isawaitable(returned):  # such as of a lambda that calls a coroutine function
             await returned
 
