@@ -16,9 +16,8 @@
     pruner.py            deletes old ones
     lock.py              keeps backups and a prune apart
     checker.py           reads one from end to end
-    restorer.py          makes the data directory of a node
+    restorer.py          makes the data directory of a node, or a temporary one to inspect a backup
     topic_restorer.py    writes one topic into a running cluster
-    fork.py              a private copy, to look into a backup
     __main__.py          the process behind `quorumlog backup` and `quorumlog restore`: their command imports
                          no server
 

@@ -7,6 +7,7 @@ directory, and another attempt resumes with the files that are there.
 from __future__ import annotations
 
 import shutil
+import tempfile
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import blake2b
@@ -14,9 +15,10 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Final
 
+from quorumlog.backup.catalogue import find_backup
 from quorumlog.backup.checker import check_file, check_topics, is_intact
-from quorumlog.backup.index import Backup, BackupError
-from quorumlog.backup.target import FILES_AT_ONCE, Target, pieces_of, write_durably
+from quorumlog.backup.index import ID, Backup, BackupError
+from quorumlog.backup.target import FILES_AT_ONCE, Target, open_target, pieces_of, write_durably
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.proto import entry_pb2
@@ -161,3 +163,19 @@ def _make_directory(path: Path, node_id: str, cluster: str, state: entry_pb2.Sta
         log.install(header, state.SerializeToString(deterministic=True))
     finally:
         log.close()
+
+
+def fork(where: str) -> tuple[tempfile.TemporaryDirectory[str], Path, str]:
+    """Restore the newest backup to a temporary directory; return it, the data and the cluster's name.
+
+    `where`: the target, or TARGET@ID for another backup. Raises BackupError, MissingExtra, OSError.
+    """
+    place, _, wanted = where.rpartition("@")
+    if not ID.fullmatch(wanted):
+        place, wanted = where, ""
+    target = open_target(place)
+    backup = find_backup(target, wanted)
+    directory = tempfile.TemporaryDirectory(prefix="quorumlog-fork-")
+    data = Path(directory.name) / "data"
+    restore(backup, target, data, "n1", backup.cluster, lambda done, topic: None, keeps_all=True)
+    return directory, data, backup.cluster

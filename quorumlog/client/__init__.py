@@ -5,17 +5,20 @@
 
 The parts, from the ground up; those without I/O take clock and randomness as arguments:
 
-    base/           errors, options, checked arguments, records, retries, the event loop thread
-    connection/     chooses a node, follows the leader, retries; link.py is the interface to a node
-    grpc/           the link over gRPC; no other part knows gRPC
-    tracing/        spans, if the program makes some by OpenTelemetry
+    base/           errors, options, argument checks, records, retries, the event loop thread
+    tracing/        OpenTelemetry spans, if the application uses OpenTelemetry
     metrics/        buffers, latency, lag and retries, for Prometheus or OpenTelemetry
-    transaction/    records that become readable together; a relay that repeats nothing
-    producer/       core.py decides, without I/O; sender.py carries it out; producer.py: AsyncProducer
-    consumer/       core.py decides, without I/O; reader.py fetches; consumer.py: AsyncConsumer
+    connection/     chooses a node, follows the leader, retries; link.py is the interface to a node
+    producer/       AsyncProducer; core.py decides without I/O, and sender.py sends
+    consumer/       AsyncConsumer; core.py decides without I/O, and fetching/ fetches
+    grpc/, wire/    the links over gRPC and over the fast wire
+    queue/          AsyncQueue and its jobs
+    transaction/    AsyncTransaction, AsyncProcessor, AsyncOutbox
+    table/          AsyncTable
+    admin/          the methods that administer topics, groups and the cluster
     serializers.py  JSON and strings; models.py: dataclasses, pydantic models and msgspec structs
-    aio.py          AsyncClient; admin.py: AsyncAdmin, for operators
-    sync.py         Client, Producer, Consumer: generated from the asynchronous classes
+    aio.py          AsyncClient
+    sync.py         Client and the other blocking classes, generated from the asynchronous ones
 
 Nothing here prints or configures logging; the logger is `quorumlog.client`.
 Importing the package loads nothing: names are loaded when first used, so that `quorumlog health`, which
@@ -148,7 +151,7 @@ if TYPE_CHECKING:
         Table,
         Transaction,
     )
-    from quorumlog.client.table.entry import TableEntry
+    from quorumlog.client.table.store import TableEntry
     from quorumlog.client.table.table import AsyncTable
     from quorumlog.client.tracing.activation import traced
     from quorumlog.client.transaction.commit import TransactionResult
@@ -199,7 +202,7 @@ _HOMES = {
     "consumer.starts": ("Start",),
     "serializers": ("JsonDeserializer", "JsonSerializer", "StringDeserializer", "StringSerializer"),
     "sync": ("Client", "Consumer", "Job", "Outbox", "Processor", "Producer", "Queue", "Table", "Transaction"),
-    "table.entry": ("TableEntry",),
+    "table.store": ("TableEntry",),
     "table.table": ("AsyncTable",),
     "tracing.activation": ("traced",),
     "transaction.commit": ("TransactionResult",),

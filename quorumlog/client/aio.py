@@ -34,9 +34,8 @@ from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.options import QueueOptions
 from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.table.file_store import FileStore
-from quorumlog.client.table.memory_store import MemoryStore
-from quorumlog.client.table.serdes import Serdes
-from quorumlog.client.table.table import AsyncTable
+from quorumlog.client.table.store import MemoryStore
+from quorumlog.client.table.table import AsyncTable, Serdes
 from quorumlog.client.transaction.commit import TransactionOptions
 from quorumlog.client.transaction.handling import Handler, Handling
 from quorumlog.client.transaction.outbox import DELIVERY_TIMEOUT_MS, AsyncOutbox

@@ -66,7 +66,7 @@ from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.queue.view import QueuedRecord, QueuePart
-from quorumlog.client.table.entry import TableEntry
+from quorumlog.client.table.store import TableEntry
 from quorumlog.client.table.table import AsyncTable
 from quorumlog.client.transaction.commit import TransactionResult
 from quorumlog.client.transaction.handling import Handler

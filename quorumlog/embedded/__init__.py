@@ -14,7 +14,7 @@ differently, and `quorumlog serve --data orders.log --node-id n1` serves the sam
 
     link.py      LocalLink: the client's side of a call
     front.py     LocalFront: the node's side
-    stream.py    LocalStream: a stream between them; pipe.py: its messages in one direction
+    stream.py    LocalStream: a stream between them
     node.py      a directory into a running node
     log.py       EmbeddedLog and AsyncEmbeddedLog
 

@@ -91,8 +91,8 @@ class AsyncEmbeddedLog(AsyncClient):
 
     async def _restore(self) -> None:
         """Make a copy of the backup, which goes when this log is closed. Raises DirectoryRefused."""
-        from quorumlog.backup.fork import fork
         from quorumlog.backup.index import BackupError
+        from quorumlog.backup.restorer import fork
 
         try:
             self._fork, self.path, cluster = await asyncio.to_thread(fork, self._backup)

@@ -5,7 +5,6 @@
     addresses.py     Addresses: where a node listens; finding free ports
     observer.py      ClusterObserver: asks the nodes for their status, and waits until they agree
     authority.py     Authority: a development authority and the certificates that it signs
-    certificates.py  LocalCertificates: those of a cluster on this machine
 
 A node is another process; nothing of it is imported here. No process outlives the one that started it.
 """

@@ -14,13 +14,13 @@ from quorumlog.backup.catalogue import all_backups, find_backup
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.directory_reader import read_directory
-from quorumlog.backup.fork import fork
 from quorumlog.backup.index import Backup, BackupError
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import (
     ENTRIES_LATER,
     EPOCHS_LATER,
     PRODUCERS_LATER,
+    fork,
     restore,
     restored_state,
 )

@@ -10,7 +10,7 @@ import pytest
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
-from quorumlog.client.connection.hedging import first_answer
+from quorumlog.client.connection.targets import first_answer
 
 Begin = Callable[[], Coroutine[Any, Any, str] | None]
 

@@ -9,7 +9,7 @@ from quorumlog.client import Record
 from quorumlog.client.consumer import reading
 from quorumlog.client.table import follower
 from quorumlog.client.table.file_store import FileStore
-from quorumlog.client.table.memory_store import MemoryStore
+from quorumlog.client.table.store import MemoryStore
 from tests.client.test_consumer import eventually_async
 
 

@@ -27,7 +27,7 @@ from quorumlog.client import (
 )
 from quorumlog.client.base import errors
 from quorumlog.client.base.kafka_names import INSTEAD, Elsewhere
-from quorumlog.client.connection.similar_topics import most_similar
+from quorumlog.client.connection.topics import most_similar
 from quorumlog.embedded import AsyncEmbeddedLog, EmbeddedLog
 from tests.client.conftest import addresses
 from tests.support.fake_node import FakeCluster

@@ -28,8 +28,7 @@ from quorumlog.client import (
 )
 from quorumlog.client.table import file_store
 from quorumlog.client.table.file_store import FileStore
-from quorumlog.client.table.memory_store import MemoryStore
-from quorumlog.client.table.store import Store
+from quorumlog.client.table.store import MemoryStore, Store
 from quorumlog.embedded.log import AsyncEmbeddedLog
 
 NewStore: TypeAlias = Callable[[], Store]

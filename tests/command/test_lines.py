@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorumlog.client.base.errors import RecordTooLarge
-from quorumlog.client.producer.splitting import contents_of, split_values
+from quorumlog.client.producer.batch import contents_of, split_values
 from quorumlog.command.produce.lines import LineSplitter, SkippedLine
 
 

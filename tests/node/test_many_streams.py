@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from quorumlog.client import AsyncClient
-from quorumlog.client.grpc.stream_places import FOR_CALLS, StreamPlaces
+from quorumlog.client.grpc.channels import FOR_CALLS, StreamPlaces
 from quorumlog.node.grpc import listener as listening
 from quorumlog.node.peers import channels as node_channels
 from quorumlog.proto import service_pb2, service_pb2_grpc

@@ -10,7 +10,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.client.base.errors import OffsetOutOfRange
 from quorumlog.client.consumer.consumer import AsyncConsumer
-from quorumlog.client.consumer.locator import Locator
+from quorumlog.client.consumer.fetching.locator import Locator
 from quorumlog.client.consumer.starts import StartAt
 from quorumlog.node.raft_group.reader import Reader
 from quorumlog.proto import entry_pb2, service_pb2

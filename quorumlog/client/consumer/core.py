@@ -14,6 +14,7 @@ consumer.py is the shell: it runs the readers, and asks the cluster where to beg
 from __future__ import annotations
 
 import sys
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
@@ -24,6 +25,7 @@ from quorumlog.client.base.errors import (
     QuorumlogError,
     TopicReplaced,
     UnknownPartition,
+    UnknownTopic,
     UnreadableBatch,
 )
 from quorumlog.client.base.records import K, Record, RecordBatch, V
@@ -31,11 +33,47 @@ from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.buffer import AnyCursor, Buffer
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.deserializers import Deserializers
-from quorumlog.client.consumer.failures import Failures
 from quorumlog.client.consumer.handover import Handover
 from quorumlog.proto import service_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
+
+
+class Failures:
+    """Errors by partition, oldest first.
+
+    A deleted topic ends the readers of all its partitions. The user sees one error, not one for each.
+    """
+
+    def __init__(self) -> None:
+        self._errors: deque[tuple[TopicPartition, QuorumlogError]] = deque()
+
+    def __bool__(self) -> bool:
+        return bool(self._errors)
+
+    @property
+    def partitions(self) -> set[TopicPartition]:
+        """The partitions whose readers have failed."""
+        return {partition for partition, _ in self._errors}
+
+    def add(self, partition: TopicPartition, error: QuorumlogError) -> None:
+        """Keep an error until it is taken."""
+        self._errors.append((partition, error))
+
+    def take(self) -> tuple[list[TopicPartition], QuorumlogError]:
+        """Remove the oldest error; return it with all partitions whose readers it stands for."""
+        partition, error = self._errors.popleft()
+        if not isinstance(error, UnknownTopic):
+            return [partition], error
+        same = [
+            other for other, why in self._errors if other[0] == partition[0] and isinstance(why, UnknownTopic)
+        ]
+        self._errors = deque(each for each in self._errors if each[0] not in same)
+        return [partition, *same], error
+
+    def drop(self, partition: TopicPartition) -> None:
+        """Forget why the reader of a partition has ended."""
+        self._errors = deque(each for each in self._errors if each[0] != partition)
 
 
 class StartReader(NamedTuple):

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeAlias
+from itertools import count
+from typing import Any, Final, TypeAlias
 
 import grpc.aio
 
@@ -15,8 +17,7 @@ from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.connection.tls import Stamp, Tls
 from quorumlog.client.grpc.credentials import credentials
 from quorumlog.client.grpc.methods import Methods
-from quorumlog.client.grpc.stream_places import FOR_CALLS
-from quorumlog.proto.protocol import MESSAGE_BYTES_MAX
+from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, STREAMS_PER_CONNECTION
 
 _OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
@@ -58,6 +59,30 @@ _IN_HAND_S = 10.0
 _RETIRING_S = 3600.0
 # The shortest time between two looks at the TLS files.
 _LOOK_AGAIN_S = 1.0
+
+FOR_CALLS: Final = 0  # the connection without streams: calls never wait behind them
+
+
+class StreamPlaces:
+    """Counts the streams of each connection. An address and a number from 1 on identify one."""
+
+    def __init__(self) -> None:
+        self._streams: Counter[tuple[str, int]] = Counter()
+
+    def take(self, address: str) -> int:
+        """Return the number of a connection with room for one more stream, and count the stream."""
+        number = next(
+            each for each in count(FOR_CALLS + 1) if self._streams[address, each] < STREAMS_PER_CONNECTION
+        )
+        self._streams[address, number] += 1
+        return number
+
+    def give_back(self, address: str, number: int) -> None:
+        """Free the place of a stream that has ended."""
+        self._streams[address, number] -= 1
+        assert self._streams[address, number] >= 0, (address, number)
+        if not self._streams[address, number]:
+            del self._streams[address, number]
 
 
 class Channels:

@@ -17,11 +17,10 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ProduceStream, Response, being_cancelled, lost
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.connection.transfer_time import SMALL_BYTES, record_bytes
-from quorumlog.client.grpc.channels import Channels, OpenChannel
+from quorumlog.client.grpc.channels import Channels, OpenChannel, StreamPlaces
 from quorumlog.client.grpc.credentials import login_metadata
 from quorumlog.client.grpc.methods import Methods
 from quorumlog.client.grpc.silence_watch import SilenceWatch
-from quorumlog.client.grpc.stream_places import StreamPlaces
 from quorumlog.client.grpc.translate import from_rpc, leader_of
 from quorumlog.proto import protocol, service_pb2
 

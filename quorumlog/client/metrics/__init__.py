@@ -4,9 +4,8 @@
     prometheus.register()
 
     catalogue.py     every metric once: name, unit, labels
-    meter.py         Meter: a client reports its events here
+    meter.py         Meter: a client reports its events here, for each Registration
     gauges.py        buffers and lag, computed when a library collects them
-    registration.py  the libraries that get the events
     prometheus.py    prometheus_client
     otel.py          OpenTelemetry
 

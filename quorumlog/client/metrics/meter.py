@@ -5,15 +5,32 @@ from __future__ import annotations
 import logging
 import math
 import time
+from abc import ABC, abstractmethod
 
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.metrics import catalogue
-from quorumlog.client.metrics.registration import registrations
+from quorumlog.client.metrics.catalogue import Metric
 from quorumlog.proto import service_pb2
 
 log = logging.getLogger("quorumlog.client")
 
 _TELL_AGAIN_S = 60.0  # that a quota holds the client back
+
+
+class Registration(ABC):
+    """The result of register(). Most programs never close it."""
+
+    @abstractmethod
+    def record(self, metric: Metric, amount: float, labels: tuple[str, ...]) -> None:
+        """Add to a counter or a histogram. Called on the event loops of the clients."""
+
+    def close(self) -> None:
+        """Stop reporting to the library."""
+        if self in registrations:
+            registrations.remove(self)
+
+
+registrations: list[Registration] = []
 
 
 class Meter:

@@ -9,7 +9,7 @@ from opentelemetry.metrics import CallbackOptions, MeterProvider, Observation, g
 
 from quorumlog.client.metrics import gauges
 from quorumlog.client.metrics.catalogue import BUCKETS_S, COUNTERS, GAUGES, HISTOGRAMS, Metric
-from quorumlog.client.metrics.registration import Registration, registrations
+from quorumlog.client.metrics.meter import Registration, registrations
 
 
 def register(provider: MeterProvider | None = None) -> Registration:

@@ -11,7 +11,7 @@ from prometheus_client.registry import Collector
 
 from quorumlog.client.metrics import gauges
 from quorumlog.client.metrics.catalogue import BUCKETS_S, COUNTERS, GAUGES, HISTOGRAMS, Metric
-from quorumlog.client.metrics.registration import Registration, registrations
+from quorumlog.client.metrics.meter import Registration, registrations
 
 _SUFFIXES = {"s": "_seconds", "By": "_bytes"}
 

@@ -8,7 +8,7 @@ from typing import Any, Generic, NamedTuple, TypeAlias
 
 from quorumlog.client.base.arguments import Headers, HeadersArgument, Timestamp
 from quorumlog.client.base.records import K, V
-from quorumlog.client.tracing.injector import Prepare
+from quorumlog.client.tracing.activation import Prepare
 
 # Value, key, headers, partition and timestamp, checked. A plain tuple: one is made for each record. The last
 # two are None if they are chosen when the record is accepted.

@@ -21,7 +21,7 @@ from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.threads import HandlerThread
 
 if TYPE_CHECKING:
-    from quorumlog.client.tracing.process_span import ProcessSpan
+    from quorumlog.client.tracing.spans import ProcessSpan
 
 log = logging.getLogger("quorumlog.client")
 

@@ -14,7 +14,7 @@ from typing import Final
 from quorumlog.client.base.errors import InvalidRequest
 from quorumlog.client.base.records import Record
 from quorumlog.client.consumer.history import Mark, marks_of
-from quorumlog.client.table.entry import TableEntry
+from quorumlog.client.table.store import TableEntry
 
 _SCHEMA: Final = """
 pragma locking_mode = exclusive;

@@ -2,12 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import Protocol
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Generic, NamedTuple, Protocol
 
-from quorumlog.client.base.records import Record
-from quorumlog.client.consumer.history import Mark
-from quorumlog.client.table.entry import TableEntry
+from quorumlog.client.base.records import Record, V
+from quorumlog.client.consumer.history import Mark, marks_of
+
+
+class TableEntry(NamedTuple, Generic[V]):
+    """The newest value of a key. Two entries with the same place are the same."""
+
+    value: V
+    partition: int
+    offset: int
+    timestamp_ms: int  #: as the producer gave it; since 1970, UTC
+
+    @property
+    def place(self) -> tuple[int, int]:
+        """Partition and offset."""
+        return self.partition, self.offset
 
 
 class Store(Protocol):
@@ -40,3 +53,58 @@ class Store(Protocol):
 
     def close(self) -> None:
         """Let go of the store."""
+
+
+class MemoryStore:
+    """A Store in a dictionary."""
+
+    def __init__(self) -> None:
+        self._entries: dict[bytes, tuple[bytes, int, int, int, int]] = {}  # a TableEntry, and the append time
+        self._tombstones: dict[bytes, tuple[int, int]] = {}  # partition and append time
+        self._positions: dict[int, Mark] = {}
+        self._source = ""
+
+    def open(self, source: str) -> dict[int, Mark]:
+        if source != self._source:
+            self.clear()
+            self._source = source
+        return dict(self._positions)
+
+    def apply(self, records: Sequence[Record]) -> None:
+        entries, tombstones = self._entries, self._tombstones
+        for _, partition, offset, timestamp_ms, append_time_ms, key, value, _, _ in records:
+            if key is None:
+                continue
+            found = entries.get(key)
+            if found and found[1] != partition and found[4] + (value is None) > append_time_ms:
+                continue
+            if (deleted := tombstones.get(key)) and deleted[0] != partition and deleted[1] > append_time_ms:
+                continue
+            if value is None:
+                entries.pop(key, None)
+                tombstones[key] = partition, append_time_ms
+            else:
+                entries[key] = value, partition, offset, timestamp_ms, append_time_ms
+        self._positions |= marks_of(records)
+
+    def purge(self, until_ms: int) -> None:
+        self._tombstones = {key: each for key, each in self._tombstones.items() if each[1] > until_ms}
+
+    def clear(self) -> None:
+        self._entries.clear()
+        self._tombstones.clear()
+        self._positions.clear()
+        self._source = ""
+
+    def get(self, key: bytes) -> TableEntry[bytes] | None:
+        found = self._entries.get(key)
+        return None if found is None else TableEntry(*found[:4])
+
+    def items(self) -> Iterator[tuple[bytes, TableEntry[bytes]]]:
+        return ((key, TableEntry(*found[:4])) for key, found in list(self._entries.items()))
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def close(self) -> None:
+        self.clear()

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Final, Generic, Literal
 
 from quorumlog.client.base import arguments, errors
+from quorumlog.client.base.errors import WrongType
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.surface import Surface
@@ -16,14 +18,48 @@ from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.options import Consistency, ConsumerOptions
 from quorumlog.client.producer.partitioner import partition_of_key
 from quorumlog.client.producer.producer import AsyncProducer
-from quorumlog.client.table.entry import TableEntry
 from quorumlog.client.table.follower import TableFollower
-from quorumlog.client.table.serdes import Serdes
-from quorumlog.client.table.store import Store
+from quorumlog.client.table.store import Store, TableEntry
 from quorumlog.client.transaction.commit import UNKNOWN_OFFSET
 from quorumlog.client.transaction.transaction import AsyncTransaction
 
 _WAIT_MS: Final = 1000  # so late `changes()` notices new partitions
+
+
+@dataclass(frozen=True, slots=True)
+class Serdes(Generic[K, V]):
+    """A table's serializers and deserializers. Without them, keys and values are bytes."""
+
+    key_serializer: Callable[[K], bytes] | None = None
+    value_serializer: Callable[[V], bytes] | None = None
+    key_deserializer: Callable[[bytes], K] | None = None
+    value_deserializer: Callable[[bytes], V] | None = None
+
+    def key_bytes(self, key: Any) -> bytes:
+        """Return a key as it is stored. Raises WrongType."""
+        if self.key_serializer is not None and key is not None:
+            key = self.key_serializer(key)
+        content = arguments.content("key", key)
+        if content is None:
+            raise WrongType("key: a table has no entry without a key, got None")
+        return content
+
+    def value_bytes(self, value: Any) -> bytes | None:
+        """Return a value as it is stored; None stays None. Raises WrongType."""
+        if self.value_serializer is not None and value is not None:
+            value = self.value_serializer(value)
+        return arguments.content("value", value)
+
+    def key(self, content: bytes) -> Any:
+        """Return a stored key as the user has it."""
+        return content if self.key_deserializer is None else self.key_deserializer(content)
+
+    def entry(self, stored: TableEntry[bytes]) -> TableEntry[V]:
+        """Return a stored entry as the user has it."""
+        value: Any = stored.value
+        if self.value_deserializer is not None:
+            value = self.value_deserializer(value)
+        return TableEntry(value, *stored[1:])
 
 
 class AsyncTable(Surface, Generic[K, V]):

@@ -1,10 +1,9 @@
 """Spans of a client, by OpenTelemetry, for programs that use it. The others import and compute nothing of it.
 
-injector.py    adds the active span to the headers of records
 carrier.py     trace context as headers have it
 activation.py  finds out whether the program makes spans, and traced() for its own loops
 tracing.py     Tracing: makes the spans `receive`, `process` and `settle`
-send_span.py   SendSpan: a batch, or a transaction, on its way
+spans.py       SendSpan: a batch or a transaction in flight; ProcessSpan: records that are being processed
 
 Names and attributes follow the semantic conventions for messaging in SCHEMA_URL's version. They are still in
 development there.

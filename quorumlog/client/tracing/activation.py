@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
+from quorumlog.client.base.arguments import HeadersArgument
 from quorumlog.client.base.records import Record
 
 if TYPE_CHECKING:
     from quorumlog.client.tracing.tracing import Tracing
+
+# Takes a record's value, key and headers, and returns them as they are sent.
+Prepare: TypeAlias = Callable[[Any, Any, HeadersArgument], tuple[Any, Any, HeadersArgument]]
 
 
 def tracing_of(client_id: str) -> Tracing | None:
@@ -47,3 +51,15 @@ def _made(provider: Any, client_id: str) -> Tracing:
     from quorumlog.client.tracing.tracing import Tracing  # here, since it imports OpenTelemetry
 
     return Tracing(provider, client_id)
+
+
+def trace_injector() -> Prepare | None:
+    """Return the function; None if the program has not imported OpenTelemetry.
+
+    It never replaces a trace that the user has given, and does nothing while no span is active.
+    """
+    if "opentelemetry.trace" not in sys.modules:
+        return None
+    from quorumlog.client.tracing.carrier import with_active_span  # here, since it imports OpenTelemetry
+
+    return with_active_span

@@ -23,9 +23,7 @@ from opentelemetry.trace import (
 from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.records import Record, RecordBatch
 from quorumlog.client.tracing.carrier import LINKS_MAX, contexts_in, is_same
-from quorumlog.client.tracing.ending import ending
-from quorumlog.client.tracing.process_span import ProcessSpan
-from quorumlog.client.tracing.send_span import SendSpan
+from quorumlog.client.tracing.spans import ProcessSpan, SendSpan, ending
 from quorumlog.proto.protocol import SPAN_SCHEMA
 
 

@@ -16,7 +16,7 @@ from quorumlog.client.producer.core import CODECS, POLICY_NAMES, ProducerOptions
 from quorumlog.client.producer.outgoing import preparation
 from quorumlog.client.producer.partition_choice import PartitionChoice
 from quorumlog.client.producer.partitioner import Partitioner
-from quorumlog.client.tracing.injector import trace_injector
+from quorumlog.client.tracing.activation import trace_injector
 from quorumlog.client.transaction.content import Content, Placed
 from quorumlog.client.transaction.transactor import Conditions, Transactor
 from quorumlog.proto import service_pb2

@@ -14,7 +14,7 @@ from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX
 
 if TYPE_CHECKING:
-    from quorumlog.client.tracing.send_span import SendSpan
+    from quorumlog.client.tracing.spans import SendSpan
 
 # Columns, their sizes and a timestamp delta, for each record of a body.
 _RECORD_OVERHEAD_BYTES: Final = 64

@@ -22,7 +22,7 @@ from quorumlog.client.transaction.transaction import AsyncTransaction
 from quorumlog.proto.protocol import MIB
 
 if TYPE_CHECKING:
-    from quorumlog.client.tracing.process_span import ProcessSpan
+    from quorumlog.client.tracing.spans import ProcessSpan
 
 log = logging.getLogger("quorumlog.client")
 

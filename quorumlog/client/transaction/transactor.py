@@ -24,7 +24,7 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.token import NO_TOKEN, Token
 
 if TYPE_CHECKING:
-    from quorumlog.client.tracing.send_span import SendSpan
+    from quorumlog.client.tracing.spans import SendSpan
 
 MAX_SEQUENCE = 2**32 - 1
 

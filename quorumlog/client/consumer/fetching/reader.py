@@ -12,6 +12,7 @@ from functools import partial
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.retries import Retry
+from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection import first_release
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.endpoints import Target
@@ -19,8 +20,8 @@ from quorumlog.client.connection.link import ResponseStream, lost
 from quorumlog.client.consumer.buffer import AnyCursor
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.fetching.admission import Admission
+from quorumlog.client.consumer.fetching.locator import Locator
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
-from quorumlog.client.consumer.locator import Locator
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -217,3 +218,43 @@ class Reader:
         except QuorumlogError as error:
             self._connection.bad(target, error)
             raise
+
+
+class Readers:
+    """Starts and stops the readers of a consumer, one task per partition.
+
+    `ended(cursor, error)` is called for one that ends by itself; without an error, it has read all.
+    """
+
+    def __init__(self, fetching: Fetching, ended: Callable[[AnyCursor, BaseException | None], None]) -> None:
+        self._fetching = fetching
+        self._ended = ended
+        self._tasks: dict[TopicPartition, asyncio.Task[None]] = {}
+        self._stopping: set[asyncio.Task[None]] = set()
+
+    def start(self, cursor: AnyCursor) -> None:
+        """Fetch a partition from its cursor on."""
+        task = asyncio.get_running_loop().create_task(Reader(self._fetching, cursor).read())
+        task.add_done_callback(partial(self._done, cursor))
+        self._tasks[cursor.topic_partition] = task
+
+    def stop(self, partition: TopicPartition) -> None:
+        """Stop a reader. Its end is not awaited: a cancelled caller would leave the partition without one."""
+        task = self._tasks.pop(partition, None)
+        if task is not None:
+            task.cancel()
+            self._stopping.add(task)
+            task.add_done_callback(self._stopping.discard)
+
+    async def close(self) -> None:
+        """Stop all, and wait for their end."""
+        for partition in list(self._tasks):
+            self.stop(partition)
+        await asyncio.gather(*self._stopping, return_exceptions=True)
+
+    def _done(self, cursor: AnyCursor, task: asyncio.Task[None]) -> None:
+        if self._tasks.get(cursor.topic_partition) is not task:
+            return  # it was stopped
+        del self._tasks[cursor.topic_partition]
+        cancelled = errors.ClientClosed("reading was cancelled")
+        self._ended(cursor, cancelled if task.cancelled() else task.exception())

@@ -1,21 +1,21 @@
-"""SendSpan: a batch, or a transaction, on its way from the caller to the acknowledgement."""
+"""The spans of sending and processing, and how a span ends."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 
-from opentelemetry.trace import Span, SpanContext
+from opentelemetry.trace import Span, SpanContext, Status, StatusCode, use_span
 
 from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import Attempt
 from quorumlog.client.base.metadata import BatchMetadata
 from quorumlog.client.tracing.carrier import contexts_in, fields_of, headers_of, is_same, trace_in
-from quorumlog.client.tracing.ending import fail
 from quorumlog.proto.service_pb2 import BatchTrace
 
 
 class SendSpan:
-    """See the module. There is one only for what is sampled."""
+    """The span of a batch or a transaction in flight. There is one only for what is sampled."""
 
     __slots__ = ("_has_left", "_headers", "_parent", "_span")
 
@@ -63,3 +63,56 @@ class SendSpan:
         if error is not None:
             fail(self._span, error)
         self._span.end()
+
+
+class ProcessSpan:
+    """The span of records that the application is processing."""
+
+    __slots__ = ("_span",)
+
+    def __init__(self, span: Span) -> None:
+        self._span = span
+
+    def active(self) -> AbstractContextManager[None]:
+        """Return a context manager: what begins in its block belongs to the span."""
+        return active(self._span)
+
+    def ending(self) -> AbstractContextManager[None]:
+        """Do the same; the span ends with the block."""
+        return ending(self._span)
+
+    def fail(self, error: BaseException | None) -> None:
+        """Note that the work has failed; None: it has not."""
+        if error is not None:
+            fail(self._span, error)
+
+    def end(self, error: BaseException | None) -> None:
+        """The program has given up."""
+        self.fail(error)
+        self._span.end()
+
+
+@contextmanager
+def active(span: Span) -> Iterator[None]:
+    """Let what begins in the block belong to a span."""
+    with use_span(span, record_exception=False, set_status_on_exception=False):
+        yield
+
+
+@contextmanager
+def ending(span: Span) -> Iterator[None]:
+    """Do the same, and end the span with the block. An error that leaves the block is the span's."""
+    try:
+        with active(span):
+            yield
+    except BaseException as error:
+        fail(span, error)
+        raise
+    finally:
+        span.end()
+
+
+def fail(span: Span, error: BaseException) -> None:
+    """Note on a span that it ends with an error."""
+    span.set_attribute("error.type", type(error).__qualname__)
+    span.set_status(Status(StatusCode.ERROR, str(error)))
