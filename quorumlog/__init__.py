@@ -15,6 +15,7 @@ used. The layers, from the ground up:
     quorumlog.command   the `quorumlog` command
     quorumlog.embedded  a node and its client in one process; behind quorumlog.open
     quorumlog.backup    backups of a running cluster, and clusters that begin with one
+    quorumlog.copying   copies a topic from one running cluster to another
     quorumlog.testing   fixtures for pytest: an embedded log, a real cluster to break
 
 Words, each with one meaning everywhere:

@@ -341,7 +341,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         transaction = partial(
             self.transaction, key_serializer=key_serializer, value_serializer=value_serializer
         )
-        return AsyncProcessor(consumer, transaction, self._connection.random, idle_ms, count)
+        return AsyncProcessor(consumer, transaction, self._connection, idle_ms, count)
 
     async def process(
         self,

@@ -434,7 +434,7 @@ def _in_thread(callback: OnPartitions | None) -> OnPartitions | None:
 
 def _let_go(thread: LoopThread, consumer: AsyncConsumer[Any, Any] | AsyncQueue[Any, Any]) -> None:
     """Close a consumer that its user holds no more. The last record may not be done."""
-    if consumer in consumer._connection.consumers:
+    if consumer._needs_closing:
         thread.begin(consumer._end())
 
 

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 import quorumlog
-from quorumlog.client import redrive
+from quorumlog.client import aio
 from quorumlog.client.producer import producer
 from quorumlog.client.queue import jobs, sender
 from quorumlog.embedded.log import AsyncEmbeddedLog
@@ -34,7 +34,7 @@ def set_clock(monkeypatch: pytest.MonkeyPatch) -> Callable[[int], None]:
 
     def set_clock(hours: int) -> None:
         wrong = SimpleNamespace(**{**vars(time), "time_ns": lambda: time.time_ns() + hours * 3600 * 10**9})
-        for module in (jobs, sender, producer, redrive):
+        for module in (jobs, sender, producer, aio):
             monkeypatch.setattr(module, "time", wrong, raising=False)
 
     return set_clock

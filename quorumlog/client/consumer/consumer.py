@@ -477,6 +477,10 @@ class AsyncConsumer(Surface, Generic[K, V]):
         await self._reading.settled()
         self._check_open()
 
+    @property
+    def _needs_closing(self) -> bool:
+        return self in self._connection.consumers
+
     def _check_open(self) -> None:
         if self._closed:
             raise errors.ClientClosed("the consumer is closed")

@@ -242,6 +242,10 @@ class AsyncQueue(Surface, Generic[K, V]):
                         await apply_settings(self._connection, self._options)
             return self._membership
 
+    @property
+    def _needs_closing(self) -> bool:
+        return self in self._connection.consumers
+
     def _check_open(self) -> None:
         if self._is_closed:
             raise errors.ClientClosed("the queue is closed")
