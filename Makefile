@@ -190,14 +190,14 @@ imports: setup
 	@$(BIN)/lint-imports --no-cache
 
 generated: setup
-	@$(BIN)/python proto/generate.py --check
+	@$(BIN)/python tools/generate_proto.py --check
 	@$(BIN)/python tools/generate_sync.py --check
 	@$(BIN)/python tools/generate_monitoring.py --check
 	@$(BIN)/python tools/generate_kubernetes.py --check
 	@$(BIN)/python tools/generate_performance.py --check
 
 proto: setup
-	@$(BIN)/python proto/generate.py
+	@$(BIN)/python tools/generate_proto.py
 
 # quorumlog/client/sync.py, from the asynchronous client.
 sync: setup

@@ -12,6 +12,7 @@ from bench.cases import (
     compaction,
     consume,
     csv_input,
+    encryption,
     failover,
     groups,
     growth,
@@ -27,7 +28,7 @@ from bench.cases import (
     tracing,
     writes,
 )
-from bench.cases.archive import beside_load, encryption, many_files, reading, size
+from bench.cases.archive import beside_load, many_files, reading, size
 from bench.result import Result
 from bench.run import Run
 

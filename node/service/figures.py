@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.call import Caller
-from quorumlog.node.service.queue.inspection import QueueInspection
+from quorumlog.node.service.group.queue.inspection import QueueInspection
 from quorumlog.proto import entry_pb2, service_pb2
 
 

@@ -20,7 +20,7 @@ import quorumlog
 from quorumlog.client import AsyncJob, ClientClosed, GroupFenced, MissingExtra, OutcomeUnknown, WrongType
 from quorumlog.client.queue import jobs, options, reading
 from quorumlog.embedded.log import AsyncEmbeddedLog, EmbeddedLog
-from quorumlog.node.service.queue import keeper
+from quorumlog.node.service.group.queue import keeper
 from quorumlog.proto.dead_letters import REASON_HEADER
 from tests.support.waiting import UNIT_S, eventually
 

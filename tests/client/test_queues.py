@@ -29,8 +29,8 @@ from quorumlog.client import (
 from quorumlog.client.consumer.group import membership
 from quorumlog.client.queue.jobs import QueueJobs
 from quorumlog.embedded.log import AsyncEmbeddedLog
-from quorumlog.node.coordinator import coordinator
-from quorumlog.node.service.queue import keeper
+from quorumlog.node.service.group import coordinator
+from quorumlog.node.service.group.queue import keeper
 from tests.support.waiting import UNIT_S, eventually
 
 IDLE: dict[str, Any] = {"group": "mail", "idle_ms": 300}

@@ -75,4 +75,4 @@ subprocess.run(child.command, env=child.environment, check=True)
 def test_only_one_function_starts_the_interpreter():
     sources = [file for folder in FOLDERS for file in (ROOT / folder).rglob("*.py")]
     starting = {file.name for file in sources if "sys.executable" in file.read_text()}
-    assert starting == {"child.py", "generate.py"}  # generate.py is a developer's tool
+    assert starting == {"child.py"}

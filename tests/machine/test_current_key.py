@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorumlog.node.machine.archive.current_key import COUNTING_LEVEL, MAX_KEYS
+from quorumlog.node.machine.current_key import COUNTING_LEVEL, MAX_KEYS
 from quorumlog.proto import entry_pb2
 from tests.machine.conftest import TOPIC
 from tests.machine.test_archives import archive

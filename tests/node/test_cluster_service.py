@@ -6,7 +6,7 @@ import grpc
 import pytest
 
 from quorumlog.node.config.settings import SETTINGS
-from quorumlog.node.service.settings.settings import LIMITS
+from quorumlog.node.service.settings import LIMITS
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.raft.base.status import PeerState
 from tests.support.local_node import TIMEOUT_S, LocalNode, error_info

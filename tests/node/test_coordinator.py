@@ -11,16 +11,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumlog.node.coordinator import coordinator as module
-from quorumlog.node.coordinator.assignors import ranges, sticky
-from quorumlog.node.coordinator.coordinator import GATHER_S, GIVE_BACK_S, GONE_S, Coordinator
-from quorumlog.node.coordinator.expiry import expired, unused_names
-from quorumlog.node.coordinator.lease_clock import LeaseClock
-from quorumlog.node.coordinator.readers import Readers
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.result import Refused
+from quorumlog.node.service.group import coordinator as module
+from quorumlog.node.service.group.assignors import ranges, sticky
+from quorumlog.node.service.group.coordinator import GATHER_S, GIVE_BACK_S, GONE_S, Coordinator
+from quorumlog.node.service.group.expiry import expired, unused_names
+from quorumlog.node.service.group.lease_clock import LeaseClock
+from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.support.commands import MachineOnLog, append, create, machine_on_log, open_producer

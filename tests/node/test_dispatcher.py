@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from quorumlog.node.coordinator import breaker, queue_partition
-from quorumlog.node.coordinator.dispatcher import HELLO_S, Dispatcher, Job
-from quorumlog.node.coordinator.queue_partition import Range
-from quorumlog.node.coordinator.readers import Readers
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.service.group.queue import breaker, queue_partition
+from quorumlog.node.service.group.queue.dispatcher import HELLO_S, Dispatcher, Job
+from quorumlog.node.service.group.queue.queue_partition import Range
+from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
 from tests.machine.test_groups import one
 from tests.support.commands import MachineOnLog, append, create, machine_on_log

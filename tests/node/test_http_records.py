@@ -13,8 +13,9 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.cleaner import cleaner, planner
-from quorumlog.node.http import pace, record_views
+from quorumlog.node.http import pace
 from quorumlog.node.http.records import scan, walk
+from quorumlog.node.http.records import views as record_views
 from quorumlog.node.http.records.record_filter import JSON_BYTES_MAX, RecordFilter
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch

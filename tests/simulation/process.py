@@ -25,7 +25,7 @@ from quorumlog.client.queue import jobs as queue_jobs
 from quorumlog.client.queue import sender as job_sender
 from quorumlog.client.transaction import outbox, transaction
 from quorumlog.node.cleaner import condensing
-from quorumlog.node.service.queue import keeper as queue_keeper
+from quorumlog.node.service.group.queue import keeper as queue_keeper
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.invariants import enforce
 from quorumlog.raft import consensus as consensus_module

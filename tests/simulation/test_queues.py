@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.node.coordinator import dispatcher
+from quorumlog.node.service.group.queue import dispatcher
 from tests.simulation.program import Program
 from tests.simulation.run import TOPIC
 from tests.simulation.test_scenarios import Play

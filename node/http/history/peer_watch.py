@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 
 from quorumlog.node.machine.topics import Topics
-from quorumlog.node.service.queue.inspection import QueueTotals
+from quorumlog.node.service.group.queue.inspection import QueueTotals
 from quorumlog.proto import service_pb2
 
 AskPeers = Callable[[], Awaitable[Mapping[str, service_pb2.Figures]]]

@@ -17,8 +17,8 @@ from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.appending.append_request import AppendRequest
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.keeper import group_of
+from quorumlog.node.service.group.queue.settler import Where
 from quorumlog.node.service.group.requests import offsets_of
-from quorumlog.node.service.queue.settler import Where
 from quorumlog.node.service.rights import hiding_names, require_topic
 from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import WRITING, Throttle

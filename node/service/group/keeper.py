@@ -8,10 +8,6 @@ import logging
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from quorumlog.node.coordinator.coordinator import MOVES_MAX, Coordinator
-from quorumlog.node.coordinator.expiry import expired, unused_names
-from quorumlog.node.coordinator.lease_clock import LeaseClock
-from quorumlog.node.coordinator.readers import Readers
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.result import Refused
@@ -20,7 +16,11 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.service.queue.keeper import QueueKeeper
+from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator
+from quorumlog.node.service.group.expiry import expired, unused_names
+from quorumlog.node.service.group.lease_clock import LeaseClock
+from quorumlog.node.service.group.queue.keeper import QueueKeeper
+from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from quorumlog.node.coordinator.coordinator import GIVE_BACK_S
 from quorumlog.node.machine.context import STAMP_BITS
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.service.group.coordinator import GIVE_BACK_S
 from quorumlog.node.service.group.keeper import GroupKeeper
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.node.service.refusal_table import failure_for, refused_for

@@ -22,8 +22,8 @@ from quorumlog.node.service.call import StreamCall, parse
 from quorumlog.node.service.group.holdings import Holdings
 from quorumlog.node.service.group.keeper import GroupKeeper, group_of
 from quorumlog.node.service.group.member_partitions import MemberPartitions
+from quorumlog.node.service.group.queue.member_jobs import MemberJobs
 from quorumlog.node.service.group.requests import group_named, require_quota, settings_of
-from quorumlog.node.service.queue.member_jobs import MemberJobs
 from quorumlog.node.service.rights import require_queue_topics, trusted_subscription
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import topic_of

@@ -18,14 +18,14 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from typing import Final, NamedTuple
 
-from quorumlog.node.coordinator.assignors import Place
-from quorumlog.node.coordinator.backlog import Backlog
-from quorumlog.node.coordinator.breaker import Breaker
-from quorumlog.node.coordinator.queue_partition import QueuePartition, Range
-from quorumlog.node.coordinator.readers import Readers
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.topics import Topics
+from quorumlog.node.service.group.assignors import Place
+from quorumlog.node.service.group.queue.backlog import Backlog
+from quorumlog.node.service.group.queue.breaker import Breaker
+from quorumlog.node.service.group.queue.queue_partition import QueuePartition, Range
+from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PREFIX, READY, topic_of
 from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS

@@ -11,10 +11,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from quorumlog.node.coordinator.assignors import Place
 from quorumlog.node.machine.group.settled import Failure, Run, Settled, failed_records, lengths_of
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.service.group.assignors import Place
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import OutcomeUnknown
 

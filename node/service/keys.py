@@ -11,8 +11,8 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.cluster import StatusSource
+from quorumlog.node.service.first_key import FirstKey, check_members
 from quorumlog.node.service.rights import audit_request
-from quorumlog.node.service.settings.first_key import FirstKey, check_members
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import NO_KEY

@@ -12,12 +12,12 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
-from quorumlog.node.coordinator.dispatcher import Dispatcher
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Place
-from quorumlog.node.service.queue.settler import Settler, Where
+from quorumlog.node.service.group.queue.dispatcher import Dispatcher
+from quorumlog.node.service.group.queue.settler import Settler, Where
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.delays import PARTITIONS, lane_of, stay_ms, topic_of
 from quorumlog.storage.errors import Damaged, NotHere

@@ -1,4 +1,4 @@
-"""Generates the Python code of every .proto file in this folder; `--check` says whether it is fresh."""
+"""Generates the Python code of every .proto file in proto/; `--check` says whether it is fresh."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ import sys
 import tempfile
 from pathlib import Path
 
-HERE = Path(__file__).resolve().parent
+PROTO = Path(__file__).resolve().parent.parent / "proto"
 SERVICES = {"service.proto"}
 
 
 def generate(target: Path) -> None:
     """Write the generated modules of all .proto files below `target`."""
-    names = sorted(path.name for path in HERE.glob("*.proto"))
+    names = sorted(path.name for path in PROTO.glob("*.proto"))
     sources = [f"quorumlog/proto/{name}" for name in names]
-    base = [sys.executable, "-m", "grpc_tools.protoc", f"-Iquorumlog/proto={HERE}"]
+    base = [sys.executable, "-m", "grpc_tools.protoc", f"-Iquorumlog/proto={PROTO}"]
     outputs = [f"--python_out={target}", f"--pyi_out={target}"]
     subprocess.run([*base, *outputs, *sources], check=True)
     services = [f"quorumlog/proto/{name}" for name in names if name in SERVICES]
@@ -32,7 +32,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as directory:
         generate(Path(directory))
         for path in sorted((Path(directory) / "quorumlog" / "proto").iterdir()):
-            committed = HERE / path.name
+            committed = PROTO / path.name
             if committed.exists() and committed.read_bytes() == path.read_bytes():
                 continue
             stale.append(path.name)

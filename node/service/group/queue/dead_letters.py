@@ -14,7 +14,7 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place
-from quorumlog.node.service.queue.settler import Where
+from quorumlog.node.service.group.queue.settler import Where
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import BatchError, Header, ParsedBatch, Record, check_batch, encode_batch
 from quorumlog.proto.dead_letters import UNREAD_HEADER, dead_letter_headers

@@ -5,15 +5,15 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
-from quorumlog.node.coordinator.dispatcher import Dispatcher
-from quorumlog.node.coordinator.queue_partition import QueuePartition
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
-from quorumlog.node.service.queue.keeper import QueueKeeper
+from quorumlog.node.service.group.queue.dispatcher import Dispatcher
+from quorumlog.node.service.group.queue.keeper import QueueKeeper
+from quorumlog.node.service.group.queue.queue_partition import QueuePartition
 from quorumlog.node.service.rights import sees_topic
 from quorumlog.node.service.slices import Slices
 from quorumlog.proto import entry_pb2, service_pb2

@@ -6,8 +6,6 @@ import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final
 
-from quorumlog.node.coordinator.dispatcher import Dispatcher, Job
-from quorumlog.node.coordinator.queue_partition import Range
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.settled import Run, runs_of
 from quorumlog.node.machine.topics import unknown_id, unknown_partition
@@ -15,8 +13,10 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.call import Caller
-from quorumlog.node.service.queue.keeper import QueueKeeper
-from quorumlog.node.service.queue.settler import Where
+from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
+from quorumlog.node.service.group.queue.keeper import QueueKeeper
+from quorumlog.node.service.group.queue.queue_partition import Range
+from quorumlog.node.service.group.queue.settler import Where
 from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.node.service.rights import hiding_names, require_topic
 from quorumlog.proto import entry_pb2, service_pb2

@@ -11,11 +11,6 @@ from dataclasses import replace
 from itertools import groupby, islice
 from typing import Any, Final, Protocol
 
-from quorumlog.node.coordinator.assignors import Place
-from quorumlog.node.coordinator.dispatcher import Dispatcher, Job
-from quorumlog.node.coordinator.lease_clock import LeaseClock
-from quorumlog.node.coordinator.queue_partition import Range
-from quorumlog.node.coordinator.readers import Readers
 from quorumlog.node.machine.group.settled import Failure, Settled
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import run_alone
@@ -23,10 +18,15 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place as TopicPlace
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.service.queue.dead_letters import DeadLetters
-from quorumlog.node.service.queue.gaps import Gaps
-from quorumlog.node.service.queue.lanes import Lanes
-from quorumlog.node.service.queue.settler import Settler, Where
+from quorumlog.node.service.group.assignors import Place
+from quorumlog.node.service.group.lease_clock import LeaseClock
+from quorumlog.node.service.group.queue.dead_letters import DeadLetters
+from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
+from quorumlog.node.service.group.queue.gaps import Gaps
+from quorumlog.node.service.group.queue.lanes import Lanes
+from quorumlog.node.service.group.queue.queue_partition import Range
+from quorumlog.node.service.group.queue.settler import Settler, Where
+from quorumlog.node.service.group.readers import Readers
 from quorumlog.node.service.slices import Slices
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS

@@ -13,14 +13,14 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from itertools import islice
 from typing import Final
 
-from quorumlog.node.coordinator.assignors import ASSIGNORS, Owners, Place
-from quorumlog.node.coordinator.readers import Readers
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.group.ownership import NO_ONE
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topics
+from quorumlog.node.service.group.assignors import ASSIGNORS, Owners, Place
+from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
 
 # A member whose connection broke is back within this time, or its process is gone.

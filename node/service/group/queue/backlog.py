@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Generator
 
-from quorumlog.node.coordinator.assignors import Place
+from quorumlog.node.service.group.assignors import Place
 
 
 class Backlog:
