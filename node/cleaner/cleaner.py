@@ -15,15 +15,14 @@ from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import Facts
 from quorumlog.node.cleaner.plan import Plan, Rewrite
-from quorumlog.node.cleaner.rewriter import PROPOSAL_S, Rewriter, run_each
+from quorumlog.node.cleaner.rewriter import Rewriter, run_each
 from quorumlog.node.cleaner.survey import Survey
 from quorumlog.node.config.node_config import LogConfig
-from quorumlog.node.raft_group.proposals import proposal_of
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
-from quorumlog.raft.base.status import Role
 from quorumlog.storage.errors import StorageError
 
 logger = logging.getLogger(__name__)
@@ -43,19 +42,18 @@ class Cleaner:
         self._raft_group = raft_group
         self._config = config
         self._term: _Term | None = None
-        raft_group.consensus.on_role.append(self._on_role)
 
-    def stop(self) -> None:
-        """Decide nothing more."""
+    async def lead(self) -> None:
+        """Clean until cancelled. See node/service/duties.py."""
+        self._term = _Term(self._raft_group, self._config, self.stats)
+        await self._term.repeat()
+
+    def resign(self) -> None:
+        """Cancel the running rewrites and clear the alarm."""
         self.stats.waiting_bytes = 0
         if self._term is not None:
             self._term.stop()
             self._term = None
-
-    def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
-        self.stop()
-        if role is Role.LEADER:
-            self._term = _Term(self._raft_group, self._config, self.stats)
 
 
 class _Term:
@@ -80,15 +78,13 @@ class _Term:
         self._failures: dict[int, tuple[str, float]] = {}  # by topic id: why, and when to try again
         self._blocked: tuple[float, float] | None = None  # for how long, and as of when
         self._alarm = ""
-        self._passes = self._loop.create_task(self._repeat())
 
     def stop(self) -> None:
-        self._passes.cancel()
         if self._round is not None:
             self._round.cancel()
         self._report([])
 
-    async def _repeat(self) -> None:
+    async def repeat(self) -> None:
         while True:
             self._woken.clear()
             try:

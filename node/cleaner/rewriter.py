@@ -17,7 +17,7 @@ from quorumlog.node.cleaner import condensing
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.layout import highest
 from quorumlog.node.cleaner.plan import Compaction, Layout, Piece, Rewrite
-from quorumlog.node.raft_group.proposals import proposal_of, results_of
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2
@@ -29,7 +29,6 @@ from quorumlog.storage.fences import SealedFile
 logger = logging.getLogger(__name__)
 
 SPREAD_S: Final = 600.0
-PROPOSAL_S: Final = 10.0
 _AT_ONCE: Final = 200  # commands; applying so many holds the event loop for a few milliseconds
 
 

@@ -12,6 +12,8 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import command_fragment
 from quorumlog.raft.base.proposal import Committed, Proposal
 
+PROPOSAL_S: Final = 10.0  # timeout of a proposal that has no caller's deadline
+
 # These operations free disk space, so a full disk still takes them.
 _URGENT: Final = frozenset(
     {

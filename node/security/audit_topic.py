@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from quorumlog.node.logs import audit
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import is_user_topic
 from quorumlog.node.security.auditor_call import AuditorCall
@@ -35,7 +35,6 @@ DENIALS_MAX: Final = 100  # that wait, and so in a second
 CHANGES_MAX: Final = 2_000
 FIELD_LENGTH_MAX: Final = 2_048
 _BATCH_EVENTS: Final = 50  # of 300 bytes, usually: far below any sensible limits.batch_bytes
-_PROPOSAL_S: Final = 10.0
 
 
 class AuditTopic(logging.Handler):
@@ -137,11 +136,11 @@ class AuditTopic(logging.Handler):
         if topic is None:
             creation = entry_pb2.CreateTopic(name=AUDIT_TOPIC, partitions=1, settings=settings)
             await run_alone(
-                self._raft_group, entry_pb2.Operation(create_topic=creation), _PROPOSAL_S, solo=True
+                self._raft_group, entry_pb2.Operation(create_topic=creation), PROPOSAL_S, solo=True
             )
         elif topic.settings.retention_bytes != self._kept_bytes:
             change = entry_pb2.ConfigureTopic(topic_id=topic.topic_id, settings=settings)
-            await run_alone(self._raft_group, entry_pb2.Operation(configure_topic=change), _PROPOSAL_S)
+            await run_alone(self._raft_group, entry_pb2.Operation(configure_topic=change), PROPOSAL_S)
 
 
 def _shortened(value: object) -> object:

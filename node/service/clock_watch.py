@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import Final
+from collections.abc import Coroutine
+from typing import Any, Final
 
 from quorumlog.node.machine.clock_changes import CLOCK_LEVEL
+from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.stopwatch import monotonic_ms
@@ -20,14 +22,12 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.proposal import Committed, Proposal
-from quorumlog.raft.base.status import Role
 
 logger = logging.getLogger(__name__)
 
 LOOK_S: Final = 0.5
 STEP_MS_MIN: Final = 2_000  # clocks that agree may differ by a second in either direction
 AHEAD_MS_MAX: Final = 60_000  # a smaller lead ends before anyone could react
-_PROPOSAL_S: Final = 5.0
 
 
 class ClockWatch:
@@ -37,20 +37,14 @@ class ClockWatch:
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._stopwatch = raft_group.stopwatch
-        self._task: asyncio.Task[None] | None = None
-        self._consensus.on_role.append(self._on_role)
 
-    def stop(self) -> None:
-        """Stop watching."""
-        if self._task is not None:
-            self._task.cancel()
-            self._task = None
-            self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
+    def lead(self) -> Coroutine[Any, Any, None]:
+        """See Duty. The offset is read now, before this leader's first entry is applied."""
+        return self._watch(self._stopwatch.apply_times.offset_ms)
 
-    def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
-        self.stop()
-        if role is Role.LEADER:
-            self._task = asyncio.create_task(self._watch(self._stopwatch.apply_times.offset_ms))
+    def resign(self) -> None:
+        """See Duty."""
+        self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
 
     async def _watch(self, offset_ms: float) -> None:
         """`offset_ms`: the log's time less the monotonic time, under the previous leader."""
@@ -68,7 +62,7 @@ class ClockWatch:
         """Record a step if the feature level allows it. False: try again."""
         if self._machine.feature_level >= CLOCK_LEVEL:
             try:
-                await self._consensus.propose(_proposal(entry_pb2.EntryHeader(step_ms=step_ms)), _PROPOSAL_S)
+                await self._consensus.propose(_proposal(entry_pb2.EntryHeader(step_ms=step_ms)), PROPOSAL_S)
             except RaftError as error:
                 logger.debug("a step of the clock is not recorded: %s", error)
                 return False

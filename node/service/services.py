@@ -16,6 +16,7 @@ from quorumlog.node.service.call import Handler, WriteRouter, handlers_of
 from quorumlog.node.service.clock_watch import ClockWatch
 from quorumlog.node.service.cluster import ClusterService, StatusSource
 from quorumlog.node.service.diagnosis import DiagnosisService
+from quorumlog.node.service.duties import Duties
 from quorumlog.node.service.fetch import FetchService
 from quorumlog.node.service.figures import FigureService
 from quorumlog.node.service.group.keeper import GroupKeeper
@@ -50,18 +51,18 @@ class Services:
         """`look_for`: see ClusterService. `to_member`: see MemberRelay.routed."""
         self.throttle = throttle = Throttle(raft_group.machine)
         self.produce = ProduceService(raft_group, router, config.limits, throttle)
-        keeper = GroupKeeper(raft_group)
+        self.keeper = keeper = GroupKeeper(raft_group)
         self.queues = QueueInspection(raft_group, keeper.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
         self.fetch = FetchService(raft_group, throttle)
         self.topics = TopicService(raft_group, router, is_auditing=config.audit_topic_bytes is not None)
         self.groups = GroupService(raft_group, router)
         self.group_streams = GroupStreams(raft_group, keeper, router)
-        self.keys = KeyService(raft_group, router, statuses)
+        keys = KeyService(raft_group, router, statuses)
         self.cleaner = Cleaner(raft_group, config.log)
-        self.clock_watch = ClockWatch(raft_group)
+        self.duties = Duties(raft_group.consensus, keeper, keys, self.cleaner, ClockWatch(raft_group))
         handlers = handlers_of(
-            *(self.produce, self.produce_streams, self.fetch, self.topics, self.keys),
+            *(self.produce, self.produce_streams, self.fetch, self.topics, keys),
             *(self.groups, self.group_streams, self.queues),
             ProducerService(raft_group, router),
             TransactService(raft_group, router, config.limits, throttle),
@@ -88,6 +89,4 @@ class Services:
         self.fetch.stop()
         self.produce_streams.stop()
         self.group_streams.stop()
-        self.keys.stop()
-        self.cleaner.stop()
-        self.clock_watch.stop()
+        self.duties.stop()

@@ -23,7 +23,7 @@ async def filled(start_node: StartNode, monkeypatch: pytest.MonkeyPatch, count: 
     now_ms = [1_000_000]
     monkeypatch.setattr("tests.support.local_consensus.time.time_ns", lambda: now_ms[0] * 1_000_000)
     node = await start_node(log__segment_entries="4")
-    node.node._parts.services.cleaner.stop()
+    node.node._parts.services.duties.stop()
     await node.create("orders", 2)
     for number in range(count):
         now_ms[0] += AGE_MS

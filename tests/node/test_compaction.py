@@ -101,7 +101,7 @@ async def test_the_newest_record_of_each_key_stays(node: LocalNode, client: Asyn
         sent[partition] += more[partition]
     (first,) = archive.topics.values()
     await until(lambda: next(iter(archive.topics.values())).next_base > first.next_base)
-    node.node._parts.services.cleaner.stop()
+    node.node._parts.services.duties.stop()
     for partition in range(2):
         end = archived_end(node, partition)
         assert 0 < end <= len(sent[partition])
@@ -286,7 +286,7 @@ async def test_what_is_redacted_does_not_come_back_when_a_compaction_is_undone(
             await producer.send("users", b"%d" % number, key=b"ada" if number < 20 else b"bob")
     machine: LogMachine = node.engine.machine  # type: ignore[assignment]
     await until(lambda: any(topic.before is not None for topic in machine.archives.topics.values()))
-    node.node._parts.services.cleaner.stop()
+    node.node._parts.services.duties.stop()
     await client.redact("users", 0, 19)
     with pytest.raises(InvalidRequest, match="no compaction that can be undone"):
         await client.undo_compaction("users")

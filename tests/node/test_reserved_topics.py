@@ -21,7 +21,7 @@ async def create_unchecked(node: LocalNode, name: str, partitions: int = 1) -> N
 @pytest.mark.parametrize("name", ["_audit", "_later.7", "_later.20240101", "_later.orders"])
 async def test_it_is_listed_written_read_and_deleted(node: LocalNode, name: str, partitions: int) -> None:
     await create_unchecked(node, name, partitions)
-    await node.node._parts.services.group_streams._keeper._delete_lanes()
+    await node.node._parts.services.keeper._delete_lanes()
     async with AsyncClient(node.address) as client:
         assert [await client.ensure_topic(name)] == await client.list_topics()
         await node.produce(batch_of(name))

@@ -11,7 +11,7 @@
     ownership.py    Ownership: owner, grant and offset of each partition of a topic
     settled.py      Settled: what is done above a queue's offset, and what has failed
 
-Nothing here decides who gets what, or that time is up: the leader's coordinator does (node/service/group), and
+Nothing here decides who gets what, or that time is up: the coordinator does (node/service/group), and
 proposes the outcome together with what it saw. The machine refuses it if that has changed since.
 
 A partition's *grant* is the stamp of the entry that gave it to its owner. A commit names the grant, so one

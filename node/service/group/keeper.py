@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
@@ -19,17 +19,15 @@ from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator
 from quorumlog.node.service.group.expiry import expired, unused_names
 from quorumlog.node.service.group.lease_clock import LeaseClock
-from quorumlog.node.service.group.queue.keeper import QueueKeeper
+from quorumlog.node.service.group.queue.keeper import QueueKeeper, offset_at
 from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
-from quorumlog.raft.base.status import Role
 from quorumlog.storage.errors import Damaged
 
 logger = logging.getLogger(__name__)
 
-_PROPOSAL_S: Final = 5.0
 _CONFIRM_S: Final = 5.0
 _STEP_PAUSE_S: Final = 0.05  # between the steps of a large assignment: no write waits for two of them
 _LOOK_S_MAX: Final = 0.5  # the lease clock takes no longer steps than a second
@@ -60,18 +58,10 @@ class GroupKeeper:
         )
         self.queues = QueueKeeper(raft_group, self.readers)
         self._clock: LeaseClock | None = None  # while this node coordinates
-        self._work: asyncio.Task[None] | None = None
         self._awake = Signal()
         self._topics_seen = 0, 0, 0
         self._holdings: dict[int, Holdings] = {}  # by group id; made when asked for
-        raft_group.consensus.on_role.append(self._on_role)
         raft_group.consensus.on_applied.append(self._on_applied)
-
-    def stop(self) -> None:
-        """Decide nothing more."""
-        self._clock = None
-        if self._work is not None:
-            self._work.cancel()
 
     # For the members' sessions.
 
@@ -118,10 +108,9 @@ class GroupKeeper:
 
     # Leading.
 
-    def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
-        self.stop()
-        if role is Role.LEADER:
-            self._work = asyncio.get_running_loop().create_task(self._lead())
+    def resign(self) -> None:
+        """See Duty. Wakes the sessions, which end with the leadership."""
+        self._clock = None
         for session, _ in self._sessions.values():
             session.awake.fire()
 
@@ -152,8 +141,8 @@ class GroupKeeper:
             if group_id in concerned:
                 session.awake.fire()
 
-    async def _lead(self) -> None:
-        """Coordinate until another node leads."""
+    async def lead(self) -> None:
+        """See Duty: coordinate groups and queues, and delete unused ones."""
         consensus = self._raft_group.consensus
         while True:
             try:  # then the state has everything that earlier leaders did
@@ -199,7 +188,7 @@ class GroupKeeper:
 
     async def _clean(self, operation: entry_pb2.Operation, what: str) -> None:
         try:
-            await run_alone(self._raft_group, operation, _PROPOSAL_S)
+            await run_alone(self._raft_group, operation, PROPOSAL_S)
             logger.info("%s is deleted: no one has used it for long", what)
         except (Refusal, RaftError) as error:  # it is used again; or a later look does it
             logger.debug("%s is not deleted: %s", what, error)
@@ -213,7 +202,7 @@ class GroupKeeper:
             if queue_id is not None and isinstance(self._machine.groups.find(queue_id), Refused):
                 deletion = entry_pb2.DeleteTopic(topic_id=topic.topic_id)
                 with contextlib.suppress(Refusal, RaftError):  # a later look does it
-                    await run_alone(self._raft_group, entry_pb2.Operation(delete_topic=deletion), _PROPOSAL_S)
+                    await run_alone(self._raft_group, entry_pb2.Operation(delete_topic=deletion), PROPOSAL_S)
 
     async def _look_at(self, group_id: int, now_s: float) -> None:
         """Replicate the next decision about a group. No error harms other groups."""
@@ -222,7 +211,7 @@ class GroupKeeper:
             if operation is None:
                 await asyncio.sleep(0)
             else:
-                await run_alone(self._raft_group, operation, _PROPOSAL_S)
+                await run_alone(self._raft_group, operation, PROPOSAL_S)
                 if sum(len(each.partitions) for each in operation.assign_partitions.topics) >= MOVES_MAX:
                     await asyncio.sleep(_STEP_PAUSE_S)
         except Refusal as refusal:  # the group has changed since, or the state has no room
@@ -235,15 +224,12 @@ class GroupKeeper:
             logger.exception("group %d: the coordinator failed", group_id)
 
     def _offset_at(self, topic_id: int, partition: int, time_ms: int) -> int:
-        """Return the first offset appended at that time or later, or the end; 0 if that cannot be read."""
+        """See offset_at. If the file is corrupt, start at 0: the group must not skip records."""
         try:
-            found = self._machine.views.offset_at_time(topic_id, partition, time_ms)
+            return offset_at(self._machine, topic_id, partition, time_ms)
         except Damaged as error:
             logger.warning("topic %d/%d begins at the first record: %s", topic_id, partition, error)
             return 0
-        topic = self._machine.topics.with_id(topic_id)
-        assert topic is not None, f"topic {topic_id} is being assigned"
-        return found[0] if found is not None else topic.partitions[partition].next_offset
 
 
 def group_of(found: Group | Refused) -> Group:

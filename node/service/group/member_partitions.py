@@ -7,11 +7,10 @@ change came about: an assignment, a seek, or a new leader.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final
 
 from quorumlog.node.machine.context import STAMP_BITS
 from quorumlog.node.machine.group.group import Group
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.service.group.coordinator import GIVE_BACK_S
@@ -19,8 +18,6 @@ from quorumlog.node.service.group.keeper import GroupKeeper
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.proto import entry_pb2, service_pb2
-
-_PROPOSAL_S: Final = 10.0
 
 pb = service_pb2
 
@@ -86,7 +83,7 @@ class MemberPartitions:
             committed, _ = await run_alone(
                 self._raft_group,
                 entry_pb2.Operation(commit_offsets=offsets),
-                _PROPOSAL_S,
+                PROPOSAL_S,
                 owner=self._owner,
             )
         except Exception as error:  # noqa: BLE001 - as for each batch of a produce stream, the member hears why

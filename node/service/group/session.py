@@ -13,7 +13,7 @@ from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.result import MemberJoined, Refused
 from quorumlog.node.raft_group.leadership import not_leader
-from quorumlog.node.raft_group.proposals import run_alone, run_together
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone, run_together
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
@@ -29,7 +29,6 @@ from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import topic_of
 from quorumlog.proto.reason import Reason
 
-_PROPOSAL_S: Final = 10.0
 _HEARTBEATS: Final = 3  # within a lease; without an answer for half of it, a member tries another way
 _LEAVE_OFFSETS: Final = 1_024  # in one entry: applying more would delay other clients
 _ANSWERS_MAX: Final = 100  # that wait to be written
@@ -105,7 +104,7 @@ class MemberSession:
                 raise
             settings = None  # only a new group takes them; a worker may outlive its dead-letter topic
         wanted = entry_pb2.CreateGroup(name=join.group, kind=join.kind, settings=settings)
-        group = await group_named(self._raft_group, wanted, caller, _PROPOSAL_S)
+        group = await group_named(self._raft_group, wanted, caller, PROPOSAL_S)
         if group.kind != join.kind:
             how = "client.queue()" if group.kind == entry_pb2.GROUP_QUEUE else "client.consumer()"
             problem = f"group {group.name} is of another kind: read it with {how}, or take another name"
@@ -155,7 +154,7 @@ class MemberSession:
             _, joined = await run_alone(
                 self._raft_group,
                 entry_pb2.Operation(join_group=request),
-                _PROPOSAL_S,
+                PROPOSAL_S,
                 owner=self._call.owner,
             )
             assert isinstance(joined, MemberJoined), f"the result of a join is not {joined!r}"
@@ -217,7 +216,7 @@ class MemberSession:
             del leave.offsets[-_LEAVE_OFFSETS:]
             with suppress(Refusal):
                 for operation in self._holdings.leaving(part):
-                    await run_together(self._raft_group, [operation], _PROPOSAL_S, self._call.owner)
+                    await run_together(self._raft_group, [operation], PROPOSAL_S, self._call.owner)
         operations = list(self._holdings.leaving(leave))
         if not leave.keep:
             leaving = entry_pb2.LeaveGroup(
@@ -226,7 +225,7 @@ class MemberSession:
             operations.append(entry_pb2.Operation(leave_group=leaving))
         while operations:
             try:
-                committed = await run_together(self._raft_group, operations, _PROPOSAL_S, self._call.owner)
+                committed = await run_together(self._raft_group, operations, PROPOSAL_S, self._call.owner)
             except Refusal:  # one of the partitions is another's by now: leave without a commit
                 operations = operations[1:]
             else:

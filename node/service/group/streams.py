@@ -34,7 +34,6 @@ class GroupStreams:
             self._sessions.pop(session, None)
 
     def stop(self) -> None:
-        """End all streams, and decide nothing more."""
-        self._keeper.stop()
+        """End all streams."""
         for session in self._sessions:
             session.stop(shutting_down())

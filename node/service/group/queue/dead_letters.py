@@ -11,7 +11,7 @@ from typing import Final
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.proposals import proposal_of, results_of
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place
 from quorumlog.node.service.group.queue.settler import Where
@@ -20,7 +20,6 @@ from quorumlog.proto.batch import BatchError, Header, ParsedBatch, Record, check
 from quorumlog.proto.dead_letters import UNREAD_HEADER, dead_letter_headers
 from quorumlog.storage.errors import Damaged, NotAuthentic
 
-_PROPOSAL_S: Final = 10.0
 _UNLIMITED: Final = 1 << 31  # the record was taken once: limits for producers do not count here
 
 
@@ -57,7 +56,7 @@ class DeadLetters:
         settle.require_open, settle.given_up, settle.reason = True, why, reason
         operations = [entry_pb2.Operation(append=append), entry_pb2.Operation(settle=settle)]
         proposal = proposal_of(self._raft_group, operations, (body,))
-        results_of((await self._raft_group.consensus.propose(proposal, _PROPOSAL_S)).result)
+        results_of((await self._raft_group.consensus.propose(proposal, PROPOSAL_S)).result)
 
     async def _read(self, place: Place, offset: int, headers: tuple[Header, ...]) -> Record:
         """Return the record with these headers; without its content if that cannot be read."""

@@ -12,8 +12,9 @@ from itertools import groupby, islice
 from typing import Any, Final, Protocol
 
 from quorumlog.node.machine.group.settled import Failure, Settled
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place as TopicPlace
 from quorumlog.node.raft_group.refusal import Refusal
@@ -39,7 +40,7 @@ logger = logging.getLogger(__name__)
 BACK_OFF_MS: Final = 1_000, 5_000, 30_000, 120_000, 600_000  # after the first failure, the second, ...
 _SPREAD: Final = 0.2  # of them: what failed together does not come back together
 MAX_DELAY_MS: Final = 2**32 - 1
-_PROPOSAL_S: Final = 5.0
+_CONFIRM_S: Final = 5.0
 _EXPIRE_S: Final = 2.0
 _RANGES_MAX: Final = 250  # handed out in one turn of the event loop: about 10 ms
 _LOOK_US: Final = 30  # for one queue
@@ -120,7 +121,7 @@ class QueueKeeper:
 
     async def hand_out_now(self, member: QueueMember) -> None:
         """Return once a member was given all that is ready for it. Raises Refusal, raft.errors: not yet."""
-        await self._raft_group.consensus.read_index(_PROPOSAL_S)  # a deposed leader sees no new jobs
+        await self._raft_group.consensus.read_index(_CONFIRM_S)  # a deposed leader sees no new jobs
         found = self.dispatcher(member.group_id)
         if found is None or found[0].is_asking(found[1]):
             raise Refusal(Reason.NO_LEADER, "this node begins to lead: ask again")
@@ -243,7 +244,7 @@ class QueueKeeper:
         given: dict[int, list[Job]] = {}
         pause = dispatcher.breaker.wish(dispatcher.group.settings, now_s)
         if pause is None and dispatcher.is_pause_over(now_s) and now_s >= self._resumes_s:
-            self._resumes_s = now_s + _PROPOSAL_S
+            self._resumes_s = now_s + PROPOSAL_S
             pause = entry_pb2.GroupSettings()
             pause.CopyFrom(dispatcher.group.settings)
             pause.paused_for_ms, pause.pause_reason = 0, ""
@@ -292,7 +293,7 @@ class QueueKeeper:
                 partition.give_back(job.member_id, filter(gaps.is_done, offsets))
 
     async def _configure(self, change: entry_pb2.ConfigureGroup) -> None:
-        await run_alone(self._raft_group, entry_pb2.Operation(configure_group=change), _PROPOSAL_S)
+        await run_alone(self._raft_group, entry_pb2.Operation(configure_group=change), PROPOSAL_S)
         logger.warning("queue %d: %s", change.group_id, change.settings.pause_reason or "resumed")
 
     def _tell_lost(self, jobs: Iterable[Job]) -> None:
@@ -339,25 +340,16 @@ class QueueKeeper:
         if not group.settings.max_age_ms or before_ms <= 0 or dispatcher.is_asking(now_s):
             return
         for place, partition in dispatcher.partitions.items():
-            if not dispatcher.has_open_records(place) or not dispatcher.is_source(
-                place
-            ):  # lanes are to be old
+            # Delayed jobs in lanes are meant to be old.
+            if not dispatcher.has_open_records(place) or not dispatcher.is_source(place):
                 continue
-            runs = partition.withdraw(self._offset_at(place, before_ms))
+            try:
+                runs = partition.withdraw(offset_at(self._machine, *place, before_ms))
+            except (Damaged, NotHere):  # retried at the next look
+                continue
             if runs:
                 where = Where(group.group_id, place, partition.granted_at)
                 self._do(self.settler.give_up(where, runs, entry_pb2.EXPIRED, "too old"))
-
-    def _offset_at(self, place: Place, time_ms: int) -> int:
-        """Return the first offset that was appended then or later, or the end; 0 if that cannot be read."""
-        topic = self._machine.topics.with_id(place[0])
-        try:
-            found = self._machine.views.offset_at_time(*place, time_ms)
-        except (Damaged, NotHere):
-            return 0
-        if found is not None:
-            return found[0]
-        return topic.partitions[place[1]].next_offset if topic is not None else 0
 
     # Tasks.
 
@@ -378,3 +370,11 @@ class QueueKeeper:
             logger.warning("a record of a queue waits: %s", error)
         except Exception:
             logger.exception("a record of a queue cannot be settled")
+
+
+def offset_at(machine: LogMachine, topic_id: int, partition: int, time_ms: int) -> int:
+    """Return the first offset appended at that time or later, or the end. Raises Damaged, NotHere."""
+    if (found := machine.views.offset_at_time(topic_id, partition, time_ms)) is not None:
+        return found[0]
+    topic = machine.topics.with_id(topic_id)
+    return topic.partitions[partition].next_offset if topic is not None else 0

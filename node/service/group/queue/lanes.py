@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
-from typing import Any, Final
+from typing import Any
 
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.proposals import proposal_of, results_of
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Place
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
@@ -24,8 +24,6 @@ from quorumlog.storage.errors import Damaged, NotHere
 from quorumlog.storage.view import BatchRow
 
 logger = logging.getLogger(__name__)
-
-_PROPOSAL_S: Final = 10.0
 
 
 class Lanes:
@@ -109,4 +107,4 @@ class Lanes:
         settle.require_open = True
         operations = [entry_pb2.Operation(append=append), entry_pb2.Operation(settle=settle)]
         proposal = proposal_of(self._raft_group, operations, (fetched.body,))
-        results_of((await self._raft_group.consensus.propose(proposal, _PROPOSAL_S)).result)
+        results_of((await self._raft_group.consensus.propose(proposal, PROPOSAL_S)).result)

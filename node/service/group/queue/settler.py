@@ -9,16 +9,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from quorumlog.node.machine.group.settled import Failure, Run, Settled, failed_records, lengths_of
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.group.assignors import Place
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import OutcomeUnknown
-
-_PROPOSAL_S: Final = 10.0
 
 
 class Where(NamedTuple):
@@ -80,7 +78,7 @@ class Settler:
         """Settle records that no member has done. Raises Refusal, raft.errors."""
         operation = where.settle_runs(runs)
         operation.given_up, operation.reason = why, reason
-        await run_alone(self._raft_group, entry_pb2.Operation(settle=operation), _PROPOSAL_S)
+        await run_alone(self._raft_group, entry_pb2.Operation(settle=operation), PROPOSAL_S)
 
     def stop(self) -> None:
         """Propose nothing more."""
@@ -101,7 +99,7 @@ class Settler:
         settle = where.settle_runs(gathered.settled.runs)
         settle.failed.extend(failed_records(gathered.settled.failed.items()))
         try:
-            await run_alone(self._raft_group, entry_pb2.Operation(settle=settle), _PROPOSAL_S)
+            await run_alone(self._raft_group, entry_pb2.Operation(settle=settle), PROPOSAL_S)
         except BaseException as error:
             _fail(gathered, error)
             if not isinstance(error, Exception):
