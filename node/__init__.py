@@ -14,13 +14,14 @@ How the parts fit:
 
     __main__      runs a node; config/ makes one checked value of flags, environment and file
     assembly      puts a node together: data directory, storage.Log, machine, raft.Consensus, services
-    node          starts and stops it; service_manager tells systemd
-    grpc/ http/   the fronts: they turn bytes into a Call, and its result or refusal into a response
-    service/      the requests of clients, without a transport; refusal_table: exception -> reason
+    node          starts and stops it; process tells systemd
+    grpc/ wire/   the listeners, with http/: they turn bytes into a Call, and its result into a response
+    service/      request handlers, without a transport; runner runs each call, duties the leader's tasks
+    cleaner/      retention, compaction and redaction
     raft_group/   one Raft group on this node: consensus, state machine, log, readers
     peers/        the other nodes: channels, forwarded writes, relayed streams, status
     security/     certificates, grants and permissions, when TLS is on
-    observe/      metrics, health checks, call statistics
+    observe/      metrics and health checks
     tracing/      spans in the traces of clients, if the environment says where to send them
 
 The replicated state is in quorumlog.node.machine.

@@ -21,13 +21,12 @@ from collections.abc import Sequence
 from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import DirectoryCopied, DirectoryDamaged, DirectoryRefused
 from quorumlog.node.config.node_config import Config, ConfigError, add_flags, build, effective, gather
-from quorumlog.node.descriptor_limit import fit_descriptor_limit
 from quorumlog.node.logs.audit import write_audit_to
 from quorumlog.node.logs.output import try_write, write_log
 from quorumlog.node.logs.request import record_with_ids
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.node import stop_requested
-from quorumlog.node.service_manager import ServiceManager
+from quorumlog.node.process import ServiceManager, fit_descriptor_limit
 from quorumlog.node.tracing.exporting import export_spans
 from quorumlog.proto.extras import MissingExtra, require
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, WHEN_DAMAGED, DamagedHardState

@@ -6,6 +6,7 @@ Everything that can fail for a reason of its own fails here, before the node tak
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -20,12 +21,11 @@ from quorumlog.node.node import Entrance, Node, Parts
 from quorumlog.node.observe.host import Host
 from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.member_relay import MemberRelay
-from quorumlog.node.peers.newcomer import why_unreachable
+from quorumlog.node.peers.reachability import why_unreachable
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.services import Services
-from quorumlog.node.tracing.activation import tracer_of
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.files import locked_directory
@@ -34,6 +34,7 @@ from quorumlog.storage.log import Log, LogOptions
 
 if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
+    from quorumlog.node.tracing.node_tracer import NodeTracer
 
 logger = logging.getLogger(__name__)
 
@@ -145,3 +146,17 @@ def _open_log(config: Config, directory: NodeDirectory) -> Log:
         advice = f"chmod -R go= {directory.path}"
         logger.warning("%s: other users of this machine may read the log: %s", directory.path, advice)
     return log
+
+
+def tracer_of(node_id: str) -> NodeTracer | None:
+    """Return what makes a node's spans; None: there is no tracer provider.
+
+    The provider comes from tracing/exporting.py or, for an embedded log, from the host program. OpenTelemetry
+    is imported only if another module has imported it.
+    """
+    api = sys.modules.get("opentelemetry.trace")
+    if api is None or isinstance(provider := api.get_tracer_provider(), api.ProxyTracerProvider):
+        return None
+    from quorumlog.node.tracing.node_tracer import NodeTracer  # here, since it imports OpenTelemetry
+
+    return NodeTracer(provider, node_id)

@@ -9,7 +9,7 @@ from quorumlog.node.grpc.front import GrpcFront
 from quorumlog.node.grpc.guard import Guard
 from quorumlog.node.grpc.health import SERVICE_NAME as HEALTH_NAME
 from quorumlog.node.grpc.listener import Server, open_port
-from quorumlog.node.grpc.login_front import LoginFront
+from quorumlog.node.grpc.login import LoginFront
 from quorumlog.node.node import Front
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup

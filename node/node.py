@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Protocol
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.config.parse import Address
 from quorumlog.node.peers.channels import Channels
-from quorumlog.node.peers.name_watch import watch_names
+from quorumlog.node.peers.reachability import watch_names
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup

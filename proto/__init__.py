@@ -6,6 +6,7 @@ The lowest layer: it imports nothing of ours, does no I/O and keeps no state.
     entry.proto    EntryHeader, Command, Operation: the entries of the log; StateSnapshot: the resulting state
     peer.proto     messages between nodes
     service.proto  the services for clients (gRPC)
+    methods.py     the table of RPC methods
     batch.py       records <-> batch bytes: codecs, checksums, limits
     checksum.py    crc32c and its mask
     units.py       durations and sizes as people write them

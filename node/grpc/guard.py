@@ -14,17 +14,11 @@ from typing import Any
 import grpc
 
 from quorumlog.node.grpc.status import status_for
-from quorumlog.node.logs.audit import audit
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.peers.forwarding import CALLER, decode_caller
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.security.access import Access, Certified
+from quorumlog.node.security.access import Access
 from quorumlog.node.security.grants import Grants
-from quorumlog.proto.identity import BadIdentity
-from quorumlog.proto.reason import Reason
-
-# Parsed certificates: one per connected client, and some of the past.
-_PARSED_MAX = 1024
 
 # gRPC makes a task for each call. The guard sets this in it before the method's handler runs.
 _current: ContextVar[Access | None] = ContextVar("access", default=None)
@@ -47,10 +41,11 @@ class Guard(grpc.aio.ServerInterceptor):
 
     def __init__(self, cluster: str, grants: Grants, is_member: Callable[[str], bool]) -> None:
         """`is_member`: returns True if a node is a member of the cluster now."""
-        self._cluster = cluster
+        from quorumlog.node.security.certified import Identifier  # here: a node without TLS does without
+
+        self._identifier = Identifier(cluster)
         self._grants = grants
         self._is_member = is_member
-        self._parsed: dict[bytes, Certified] = {}
         self._guarded: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
 
     async def intercept_service(
@@ -68,9 +63,9 @@ class Guard(grpc.aio.ServerInterceptor):
 
     def access(self, method: str, context: Any) -> Access:
         """Check the call by its method; return its rights. Raises Refusal."""
-        certified = self._certified(context)
+        peer, pem = context.peer(), next(iter(context.auth_context().get("x509_pem_cert", ())), b"")
+        certified = self._identifier.certified(pem, peer)
         claimed = next((value for key, value in context.invocation_metadata() or () if key == CALLER), None)
-        peer = context.peer()
         if claimed is None:
             forwarded = None
         elif certified.identity.is_node and self._is_member(certified.identity.name):
@@ -80,29 +75,6 @@ class Guard(grpc.aio.ServerInterceptor):
         access = Access(method, certified, peer, self._grants, forwarded)
         access.admit()
         return access
-
-    def _certified(self, context: Any) -> Certified:
-        pem: bytes = next(iter(context.auth_context().get("x509_pem_cert", ())), b"")
-        certified = self._parsed.get(pem)
-        if certified is None:
-            try:
-                certified = self._parse(pem)
-            except (BadIdentity, ValueError) as error:
-                audit("denied", is_denied=True, peer=context.peer(), why=str(error))
-                raise Refusal(Reason.UNAUTHENTICATED, str(error)) from error
-            if len(self._parsed) >= _PARSED_MAX:
-                self._parsed.clear()
-            self._parsed[pem] = certified
-        return certified
-
-    def _parse(self, pem: bytes) -> Certified:
-        # Imported here: a node without TLS does without them.
-        from cryptography import x509
-
-        from quorumlog.node.security.tls import identity_of
-
-        certificate = x509.load_pem_x509_certificate(pem)
-        return Certified(identity_of(self._cluster, certificate), certificate.not_valid_after_utc.timestamp())
 
     async def _enter(self, method: str, context: Any) -> None:
         """Let the call through, or abort it: then it does not return."""

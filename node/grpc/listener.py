@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
+import os
+import socket
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
+from urllib.parse import unquote
 
 import grpc
 
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.config.parse import Address
-from quorumlog.node.grpc.connection import cut_connection
 from quorumlog.node.grpc.guard import Guard
+from quorumlog.node.observe.host import open_descriptors
 from quorumlog.node.peers.channels import MESSAGE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -124,3 +128,43 @@ def _options(connections: int) -> tuple[tuple[str, int], ...]:
         # A connection without calls is not kept for ever: ten thousand of them would be.
         ("grpc.max_connection_idle_ms", 600_000),
     )
+
+
+def cut_connection(peer: str, port: int) -> None:
+    """Shut down the socket on which this process, at `port`, talks with a gRPC peer.
+
+    gRPC has no API for this, so the function searches the descriptors of the process. It works on a duplicate
+    of each, because another thread may close a descriptor and reuse its number.
+    """
+    kind, _, address = unquote(peer).partition(":")
+    host, _, peer_port = address.rpartition(":")
+    if kind not in ("ipv4", "ipv6") or not peer_port.isdecimal():
+        return
+    wanted = host.strip("[]"), int(peer_port)
+    descriptors = open_descriptors()
+    if not descriptors:
+        logger.error("connections cannot be cut: this system does not list the open descriptors")
+    for descriptor in descriptors:
+        with contextlib.suppress(OSError):  # closed meanwhile, no socket, or not connected
+            duplicate = os.dup(descriptor)
+            try:
+                if _cut(duplicate, wanted, port):
+                    return
+            finally:
+                os.close(duplicate)
+
+
+def _cut(descriptor: int, wanted: tuple[str, int], port: int) -> bool:
+    """Shut the descriptor down if it is the connection; it stays open."""
+    connection = socket.socket(fileno=descriptor)
+    try:
+        if connection.family not in (socket.AF_INET, socket.AF_INET6):
+            return False
+        host, peer_port = connection.getpeername()[:2]
+        # An IPv4 peer of a socket for both families has an address that begins so.
+        if (host.removeprefix("::ffff:"), peer_port) != wanted or connection.getsockname()[1] != port:
+            return False
+        connection.shutdown(socket.SHUT_RDWR)
+        return True
+    finally:
+        connection.detach()

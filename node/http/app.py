@@ -10,7 +10,7 @@
     /history /events           JSON: the last hour
     / /page/FILE               the page, which shows all of these
 
-security/permissions.py has a row for every path; a path without one is not served.
+security/access.py has a row for every path; a path without one is not served.
 Every response forbids a browser to guess its type, to keep it, or to show it inside another site.
 """
 
@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Mapping
+from importlib import resources
 from ipaddress import ip_address
 from typing import Final
 
@@ -65,6 +66,7 @@ _HEADERS: Final = {
 }
 
 Handler = Callable[[Request, Caller], Awaitable[Response]]
+_TYPES: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 
 
 class HttpApp:
@@ -115,3 +117,26 @@ class HttpApp:
         except ValueError:
             return False
         return True
+
+
+class PageFiles:
+    """Serves page/. Reads it at startup, so that a package upgrade does not change a running node's page."""
+
+    def __init__(self) -> None:
+        self._files = {
+            file.name: (file.read_bytes(), media_type)
+            for file in resources.files("quorumlog.node.http").joinpath("page").iterdir()
+            if (media_type := _TYPES.get(file.name.rpartition(".")[2]))
+        }
+
+    @property
+    def handlers(self) -> Mapping[str, Handler]:
+        """The handlers by path."""
+        return {"/": self._file, "/page/{file}": self._file}
+
+    async def _file(self, request: Request, viewer: Caller) -> Response:
+        found = self._files.get(request.path_params.get("file", "index.html"))
+        if found is None:
+            return PlainTextResponse("there is no such file\n", 404)
+        content, media_type = found
+        return Response(content, media_type=media_type)

@@ -5,11 +5,10 @@ from __future__ import annotations
 import logging
 
 from quorumlog.node.config.node_config import Config
-from quorumlog.node.http.app import HttpApp
+from quorumlog.node.http.app import HttpApp, PageFiles
 from quorumlog.node.http.group_views import GroupViews
 from quorumlog.node.http.history.history import History
 from quorumlog.node.http.history.views import HistoryViews
-from quorumlog.node.http.page_files import PageFiles
 from quorumlog.node.http.probes import Probes
 from quorumlog.node.http.records.live_tail import LiveTails
 from quorumlog.node.http.records.views import RecordViews

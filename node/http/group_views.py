@@ -15,8 +15,7 @@ from starlette.responses import JSONResponse, Response
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.call import HttpCall
-from quorumlog.node.http.history.history import History
-from quorumlog.node.http.history.lags import lags_of
+from quorumlog.node.http.history.history import History, lags_of
 from quorumlog.node.http.pace import paced
 from quorumlog.node.http.viewers import UNKNOWN
 from quorumlog.node.machine.group.group import Group

@@ -12,10 +12,9 @@ from typing import Final
 
 from quorumlog.node.config.grants import Grant
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.security.access import Access
+from quorumlog.node.security.access import PERMISSIONS, Access
 from quorumlog.node.security.certified import Identifier
 from quorumlog.node.security.grants import Grants
-from quorumlog.node.security.permissions import PERMISSIONS
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.proto.methods import Scope
 from quorumlog.proto.reason import Reason

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import resource
 import time
 from typing import TYPE_CHECKING, Final
 
 from quorumlog.node.config.data_directory import why_copies_go_unnoticed
-from quorumlog.node.observe.descriptors import open_descriptors
 from quorumlog.proto import service_pb2
 
 if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
 
 _COUNT_AGAIN_S: Final = 5.0  # counting takes a microsecond for each, and the status is asked for often
+# Of Linux, and of macOS and the BSDs.
+_DIRECTORIES: Final = ("/proc/self/fd", "/dev/fd")
 
 
 class Host:
@@ -54,3 +56,11 @@ class Host:
 def _limit() -> int:
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return 0 if soft == resource.RLIM_INFINITY else min(soft, 2**32 - 1)
+
+
+def open_descriptors() -> list[int]:
+    """Return the numbers of all open descriptors; empty if the system does not tell. Takes 1 us for each."""
+    for directory in _DIRECTORIES:
+        with contextlib.suppress(OSError):
+            return [int(name) for name in os.listdir(directory)]
+    return []

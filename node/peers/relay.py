@@ -21,8 +21,7 @@ from quorumlog.raft.base.status import Role
 from quorumlog.raft.consensus import Consensus
 
 if TYPE_CHECKING:
-    from quorumlog.node.tracing.forward_spans import ForwardSpans
-    from quorumlog.node.tracing.node_tracer import NodeTracer
+    from quorumlog.node.tracing.node_tracer import ForwardSpans, NodeTracer
 
 StreamCallable: TypeAlias = "grpc.aio.StreamStreamMultiCallable[bytes, bytes]"
 

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import json
 import logging
+import math
 import time
 import uuid
 from collections import Counter
@@ -21,12 +22,15 @@ from quorumlog.node.logs import audit
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import is_user_topic
-from quorumlog.node.security.auditor_call import AuditorCall
+from quorumlog.node.security.access import Access, Certified
+from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.call import Call
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
-from quorumlog.proto.identity import AUDIT_TOPIC
+from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR
+from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import MIB
 
 logger = logging.getLogger(__name__)
 
@@ -35,6 +39,25 @@ DENIALS_MAX: Final = 100  # that wait, and so in a second
 CHANGES_MAX: Final = 2_000
 FIELD_LENGTH_MAX: Final = 2_048
 _BATCH_EVENTS: Final = 50  # of 300 bytes, usually: far below any sensible limits.batch_bytes
+
+
+class AuditorCall:
+    """The Call in which a node writes to the audit topic. A follower forwards it like any other."""
+
+    caller = Access(Method.PRODUCE, Certified(AUDITOR, math.inf), "", Grants(None), None)
+    owner = AUDITOR.name
+    may_forward = True
+
+    def time_left_s(self, default_s: float) -> float:
+        """See Call."""
+        return default_s
+
+    def share(self) -> int:
+        """See Call."""
+        return MIB
+
+    async def reserve(self, size: int) -> None:
+        """See Call: the response is not sent anywhere."""
 
 
 class AuditTopic(logging.Handler):

@@ -24,14 +24,15 @@ class Identifier:
         self._read = lru_cache(_PARSED_MAX)(self._parse)
 
     def certified(self, certificate: bytes, peer: str) -> Certified:
-        """Return whom a certificate (DER) names. Raises Refusal (UNAUTHENTICATED)."""
+        """Return whom a certificate (DER or PEM) names. Raises Refusal (UNAUTHENTICATED)."""
         try:
             return self._read(certificate)
         except (BadIdentity, ValueError) as error:
             audit("denied", is_denied=True, peer=peer, why=str(error))
             raise Refusal(Reason.UNAUTHENTICATED, str(error)) from error
 
-    def _parse(self, der: bytes) -> Certified:
-        certificate = x509.load_der_x509_certificate(der)
+    def _parse(self, encoded: bytes) -> Certified:
+        is_pem = encoded.startswith(b"-----")
+        certificate = (x509.load_pem_x509_certificate if is_pem else x509.load_der_x509_certificate)(encoded)
         expires_s = certificate.not_valid_after_utc.timestamp()
         return Certified(identity_of(self._cluster, certificate), expires_s)

@@ -17,8 +17,8 @@ from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
-from quorumlog.node.service.call import Call, WriteRouter, handles, parse
-from quorumlog.node.service.figures import FigureService
+from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
+from quorumlog.node.service.group.queue.inspection import QueueInspection
 from quorumlog.node.service.rights import audit_request
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
@@ -36,6 +36,26 @@ _TRANSFER_S_MAX = 30.0
 _NODE_ID_LENGTH_MAX = 64
 _NEWCOMER_S = 5.0  # for a node that is to be added to begin listening
 _SESSION_S = 10.0  # and to say Hello to the leader; callers ask again meanwhile
+
+
+class FigureService:
+    """Reports the counters that only this node has, for the status pages of its peers."""
+
+    def __init__(self, raft_group: RaftGroup, queues: QueueInspection) -> None:
+        self._raft_group = raft_group
+        self._queues = queues
+
+    def fill(self, figures: service_pb2.Figures, caller: Caller) -> None:
+        """Add them, unless the caller is known to be a client: it may lack grants for some topics."""
+        if caller.identity is not None and not caller.identity.is_node:
+            return
+        for topic_id, traffic in self._raft_group.reader.traffic.by_id.items():
+            if traffic.records_out:
+                figures.records_out[topic_id] = traffic.records_out
+                figures.bytes_out[topic_id] = traffic.bytes_out
+        for group in self._raft_group.machine.groups:
+            if group.kind == entry_pb2.GROUP_QUEUE and (totals := self._queues.totals(group)) is not None:
+                figures.queues.add(group_id=group.group_id, **totals._asdict())
 
 
 class StatusSource(Protocol):
@@ -57,7 +77,7 @@ class ClusterService:
         config: Config,
         look_for: Callable[[str, float], Awaitable[str]] | None = None,
     ) -> None:
-        """`look_for`: newcomer.why_unreachable; None: add a node without looking for it."""
+        """`look_for`: reachability.why_unreachable; None: add a node without looking for it."""
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine

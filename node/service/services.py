@@ -14,22 +14,18 @@ from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import TransactService
 from quorumlog.node.service.call import Handler, WriteRouter, handlers_of
 from quorumlog.node.service.clock_watch import ClockWatch
-from quorumlog.node.service.cluster import ClusterService, StatusSource
-from quorumlog.node.service.diagnosis import DiagnosisService
+from quorumlog.node.service.cluster import ClusterService, FigureService, StatusSource
 from quorumlog.node.service.duties import Duties
 from quorumlog.node.service.fetch import FetchService
-from quorumlog.node.service.figures import FigureService
 from quorumlog.node.service.group.keeper import GroupKeeper
-from quorumlog.node.service.group.queue.delay_service import DelayService
 from quorumlog.node.service.group.queue.inspection import QueueInspection
+from quorumlog.node.service.group.queue.lanes import DelayService
 from quorumlog.node.service.group.service import GroupService
-from quorumlog.node.service.group.streams import GroupStreams
+from quorumlog.node.service.group.session import GroupStreams
 from quorumlog.node.service.keys import KeyService
-from quorumlog.node.service.quotas import QuotaService
+from quorumlog.node.service.per_node import DiagnosisService, SegmentChecksums, StateExport
 from quorumlog.node.service.runner import CallRunner
-from quorumlog.node.service.segment_checksums import SegmentChecksums
-from quorumlog.node.service.settings import SettingsService
-from quorumlog.node.service.state_export import StateExport
+from quorumlog.node.service.settings import QuotaService, SettingsService
 from quorumlog.node.service.throttle import Throttle
 from quorumlog.node.service.topics import TopicService
 from quorumlog.node.service.upgrade import UpgradeService

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
@@ -16,7 +18,6 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.raft_group.session import RAFT_GROUP, raft_index_after, token_at
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
-from quorumlog.node.service.dead_bytes import dead_bytes
 from quorumlog.node.service.redaction import offsets_to_redact
 from quorumlog.node.service.rights import require_changeable, require_topic
 from quorumlog.node.service.slices import Slices
@@ -27,6 +28,8 @@ from quorumlog.proto.identity import AUDIT_TOPIC
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
+from quorumlog.storage.log import Log
+from quorumlog.storage.view import ActiveView, SealedView
 
 _T = TypeVar("_T")
 _AUDITED_OFFSETS = 1_000  # a key may have a million values
@@ -309,3 +312,36 @@ def _empty(request: service_pb2.CreateTopicRequest, topic_id: int) -> service_pb
     """Return the description of a topic that another caller deleted right after its creation."""
     partitions = [service_pb2.PartitionDescription(partition=number) for number in range(request.partitions)]
     return service_pb2.TopicDescription(name=request.name, topic_id=topic_id, partitions=partitions)
+
+
+async def dead_bytes(topic: Topic, log: Log) -> Counter[int]:
+    """Return the bytes per partition that are still on disk but no longer readable. Raises Damaged.
+
+    Like a partition's size they are counted by whole files, so each batch counts as one or the other.
+    """
+    dead = Counter[int]()
+
+    def count(view: ActiveView | SealedView, *, is_replaced: bool) -> bool:
+        """Count a file; return whether later ones may have dead bytes, too."""
+        has_more = is_replaced
+        for number, partition in enumerate(topic.partitions):
+            end = view.next_offset(topic.topic_id, number) or 0
+            if is_replaced or end <= partition.start_offset:
+                dead[number] += view.body_bytes(topic.topic_id, number)
+            has_more |= end < partition.start_offset
+        return has_more
+
+    archived = log.archive.topics.get(topic.topic_id)
+    if archived is not None:
+        in_use = set(archived.files)
+        for file in set(archived.all_files):
+            if file in log.archive.here:
+                count(log.archive.open(file).view, is_replaced=file not in in_use)
+                await asyncio.sleep(0)
+    for base in log.bases:
+        if base >= log.first_index and log.has_view(base):
+            if not count(log.open_view(base), is_replaced=archived is not None and base < archived.next_base):
+                return dead
+            await asyncio.sleep(0)
+    count(log.views.active, is_replaced=False)
+    return dead

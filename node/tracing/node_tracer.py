@@ -2,19 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from importlib import metadata
+from typing import Final
 
 from google.protobuf.message import DecodeError
-from opentelemetry.trace import Span, SpanKind, Status, StatusCode, TracerProvider
+from opentelemetry.context import Context
+from opentelemetry.trace import (
+    Span,
+    SpanKind,
+    Status,
+    StatusCode,
+    TracerProvider,
+    get_current_span,
+    set_span_in_context,
+)
+from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from quorumlog.node.tracing.append_spans import AppendSpans
-from quorumlog.node.tracing.forward_spans import ForwardSpans
-from quorumlog.node.tracing.parents import parents_in, trace_of
+from quorumlog.proto.encode import TRACES_TAG
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import SPAN_SCHEMA
-from quorumlog.proto.service_pb2 import ProduceRequest, RequestTraces, TransactRequest
+from quorumlog.proto.service_pb2 import BatchTrace, ProduceRequest, RequestTraces, TransactRequest
+
+_PROPAGATOR: Final = TraceContextTextMapPropagator()
+# Of a request's batches: each costs the node about seven spans, whoever asks for them.
+_TRACES_MAX: Final = 16
+_PARENT_MAX: Final = 100  # characters: to parse a long one takes very long
+_STATE_MAX: Final = 512  # the same; what the W3C asks everyone to pass on
 
 
 class NodeTracer:
@@ -80,3 +97,53 @@ class NodeTracer:
     def stream(self, method: str) -> ForwardSpans | None:
         """Return what makes the spans of a stream that goes on to the leader; None: it appends nothing."""
         return ForwardSpans(self.forward) if method == Method.PRODUCE_STREAM else None
+
+
+def parents_in(traces: Sequence[BatchTrace]) -> dict[int, Context]:
+    """Return the context of each sampled batch, by its position in the request."""
+    found = {}
+    for trace in traces[-_TRACES_MAX:]:
+        if len(trace.traceparent) > _PARENT_MAX:
+            continue
+        state = trace.tracestate if len(trace.tracestate) <= _STATE_MAX else ""
+        context = _PROPAGATOR.extract({"traceparent": trace.traceparent, "tracestate": state})
+        span = get_current_span(context).get_span_context()
+        if span.is_valid and span.trace_flags.sampled:
+            found[trace.batch] = context
+    return found
+
+
+def trace_of(span: Span, batch: int) -> BatchTrace:
+    """Return a span as a request names it for the batch at this position."""
+    fields: dict[str, str] = {}
+    _PROPAGATOR.inject(fields, set_span_in_context(span))
+    return BatchTrace(batch=batch, **fields)
+
+
+class ForwardSpans:
+    """Spans of the requests relayed on one stream, answered in order. `forward`: see NodeTracer."""
+
+    def __init__(self, forward: Callable[[bytes], tuple[bytes, Sequence[Span]]]) -> None:
+        self._forward = forward
+        self._under_way: deque[Sequence[Span]] = deque()  # an item for each request without a response
+
+    def begin(self, request: bytes) -> bytes:
+        """Note a request; return it as it goes to the leader."""
+        spans: Sequence[Span] = ()
+        if request.startswith(TRACES_TAG):  # else it is not worth a look at all of its bytes
+            request, spans = self._forward(request)
+        self._under_way.append(spans)
+        return request
+
+    def answered(self) -> None:
+        """The response to the oldest request has come."""
+        for span in self._under_way.popleft():
+            span.end()
+
+    def end(self) -> None:
+        """No more responses come."""
+        for spans in self._under_way:
+            for span in spans:
+                span.set_status(Status(StatusCode.ERROR, "the stream ended before the response"))
+                span.end()
+        self._under_way.clear()

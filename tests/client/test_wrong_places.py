@@ -18,7 +18,7 @@ import quorumlog
 from quorumlog.client import AsyncClient, Client
 from quorumlog.client.base import errors
 from quorumlog.client.base.loop_thread import LoopThread
-from quorumlog.node.observe.descriptors import open_descriptors
+from quorumlog.node.observe.host import open_descriptors
 from quorumlog.storage import descriptor_reserve
 from tests.client.conftest import addresses
 from tests.support.fake_node import FakeCluster

@@ -20,8 +20,8 @@ from quorumlog.client.grpc.credentials import credentials
 from quorumlog.node.grpc.guard import Guard
 from quorumlog.node.peers.forwarding import CALLER
 from quorumlog.node.security import grants as grants_module
+from quorumlog.node.security.access import PERMISSIONS
 from quorumlog.node.security.grants import Grants
-from quorumlog.node.security.permissions import PERMISSIONS
 from quorumlog.proto import service_pb2, service_pb2_grpc
 from quorumlog.proto.methods import Scope
 from tests.node.conftest import StartNode
@@ -274,7 +274,7 @@ async def test_a_certificate_without_an_identity_is_unauthenticated(
     everything: EveryMethod, authority: TestAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Row 59."""
-    monkeypatch.setattr(everything.guard, "_cluster", "another")
+    monkeypatch.setattr(everything.guard._identifier, "_cluster", "another")
     for method in ("/quorumlog.v1.Cluster/Status", "/grpc.health.v1.Health/Check"):
         code = await everything.call(authority.client("admin"), method)
         assert code is grpc.StatusCode.UNAUTHENTICATED

@@ -19,7 +19,7 @@ from quorumlog.node.logs.audit import audit, write_audit_to
 from quorumlog.node.logs.request import begin_request, record_with_ids
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security import audit_topic
-from quorumlog.node.security.auditor_call import AuditorCall
+from quorumlog.node.security.audit_topic import AuditorCall
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto import service_pb2_grpc
 from quorumlog.proto.batch import decode_batch

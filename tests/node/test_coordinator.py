@@ -17,9 +17,8 @@ from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.service.group import coordinator as module
 from quorumlog.node.service.group.assignors import ranges, sticky
-from quorumlog.node.service.group.coordinator import GATHER_S, GIVE_BACK_S, GONE_S, Coordinator
+from quorumlog.node.service.group.coordinator import GATHER_S, GIVE_BACK_S, GONE_S, Coordinator, LeaseClock
 from quorumlog.node.service.group.expiry import expired, unused_names
-from quorumlog.node.service.group.lease_clock import LeaseClock
 from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorumlog.client import AsyncClient
-from quorumlog.node.security.permissions import PERMISSIONS
+from quorumlog.node.security.access import PERMISSIONS
 from tests.node.conftest import StartNode
 from tests.node.test_access import shown_by, tls_settings
 from tests.support.certificates import TestAuthority

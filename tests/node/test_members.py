@@ -9,7 +9,7 @@ import pytest
 
 from quorumlog.local.addresses import free_ports
 from quorumlog.node import assembly
-from quorumlog.node.peers import newcomer
+from quorumlog.node.peers import reachability
 from quorumlog.node.service import cluster as cluster_service
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.errors import MembershipRefused, OutcomeUnknown, TransferFailed
@@ -73,8 +73,8 @@ async def test_what_listens_and_is_no_peer_is_taken_out_again(
 
 async def test_a_port_is_tried_until_a_process_listens() -> None:
     (port,) = free_ports(1)
-    assert "within 0.0 s" in await newcomer.why_unreachable(f"127.0.0.1:{port}", 0.01)
-    looking = asyncio.ensure_future(newcomer.why_unreachable(f"127.0.0.1:{port}", 60 * UNIT_S))
+    assert "within 0.0 s" in await reachability.why_unreachable(f"127.0.0.1:{port}", 0.01)
+    looking = asyncio.ensure_future(reachability.why_unreachable(f"127.0.0.1:{port}", 60 * UNIT_S))
     await asyncio.sleep(0)
     listening = await asyncio.start_server(lambda reader, writer: writer.close(), "127.0.0.1", port)
     async with listening:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from quorumlog.node.config.parse import Address
-from quorumlog.node.peers.name_watch import watch_names, why_unknown
+from quorumlog.node.peers.reachability import watch_names, why_unknown
 
 MEMBERS = {f"pod-{number}": Address(f"pod-{number}.pods", 9651) for number in range(3)}
 

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import pytest
 
-from quorumlog.node.grpc.connection import cut_connection
+from quorumlog.node.grpc.listener import cut_connection
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service import response_budget as module
 from quorumlog.node.service.response_budget import ResponseBudget

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.node.service import segment_checksums as sums
+from quorumlog.node.service import per_node
 from quorumlog.proto import service_pb2
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
@@ -60,7 +60,7 @@ async def test_the_segment_that_is_written_is_summed_up_to_an_entry(node: LocalN
     assert (await sums_of(node, through_index=last))[-1] == part, "it is sealed now"
     assert await sums_of(node, through_index=sealed[1].last_index) == sealed[:2]
     # Another node may not have sealed it yet: it says the same.
-    assert await sums._sum_part(node.engine.log, sealed[1].base, sealed[1].last_index, 10**9) == sealed[1]
+    assert await per_node._sum_part(node.engine.log, sealed[1].base, sealed[1].last_index, 10**9) == sealed[1]
 
 
 async def test_damage_in_the_segment_that_is_written_is_said(node: LocalNode) -> None:
@@ -98,5 +98,5 @@ async def test_a_segment_that_is_dropped_meanwhile_is_left_out(
         return begin(file)
 
     monkeypatch.setattr(log, "begin_check", drop_first)
-    monkeypatch.setattr(sums, "_STEP_COST", 1)
+    monkeypatch.setattr(per_node, "_STEP_COST", 1)
     assert next(each.base for each in await sums_of(node, bytes_per_second=1 << 40)) == log.bases[0] > 1

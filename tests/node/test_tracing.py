@@ -9,9 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorumlog.node.tracing.exporting import _provider, export_spans
-from quorumlog.node.tracing.forward_spans import ForwardSpans
-from quorumlog.node.tracing.node_tracer import NodeTracer
-from quorumlog.node.tracing.parents import parents_in
+from quorumlog.node.tracing.node_tracer import ForwardSpans, NodeTracer, parents_in
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.encode import TRACES_TAG, produce_request, topic_batch
 from quorumlog.proto.service_pb2 import BatchTrace, ProduceRequest

@@ -6,16 +6,18 @@ import asyncio
 import logging
 import time
 from collections import deque
+from collections.abc import AsyncIterator
 from typing import Any
 
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
-from quorumlog.node.http.history.lags import lags_of
 from quorumlog.node.http.history.node_watch import NodeWatch
-from quorumlog.node.http.history.peer_watch import AskPeers, PeerWatch
 from quorumlog.node.http.history.series import POINTS, STEP_S, Columns, Series, SeriesSet
-from quorumlog.node.http.history.topic_watch import STILL, Rates, TopicWatch
+from quorumlog.node.http.history.topic_watch import STILL, AskPeers, PeerWatch, Rates, TopicWatch
 from quorumlog.node.http.pace import paced
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 
 logger = logging.getLogger(__name__)
@@ -100,3 +102,11 @@ class History:
             except Exception:
                 logger.exception("a sample for the status page failed")
             await asyncio.sleep(STEP_S)
+
+
+async def lags_of(machine: LogMachine, group: Group) -> AsyncIterator[tuple[Topic, list[int]]]:
+    """Yield each topic of the group with the lag of each partition. The loop goes on meanwhile."""
+    async for topic_id in paced(group.topics):
+        topic = machine.topics.with_id(topic_id)
+        if topic is not None and topic_id in group.topics and machine.groups.named(group.name) is group:
+            yield topic, group.lag(topic)

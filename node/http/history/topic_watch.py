@@ -4,16 +4,54 @@ from __future__ import annotations
 
 import math
 import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NamedTuple
 
 from quorumlog.node.http.history.events import Events
-from quorumlog.node.http.history.peer_watch import PeerWatch
 from quorumlog.node.http.pace import paced
-from quorumlog.node.machine.topics import Topic
+from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
+from quorumlog.node.service.group.queue.inspection import QueueTotals
+from quorumlog.proto import service_pb2
 
 _TRIMS_S: Final = 300.0  # retention trims a busy topic every few seconds: one event in this time
+AskPeers = Callable[[], Awaitable[Mapping[str, service_pb2.Figures]]]
+
+
+class PeerWatch:
+    """Samples the peers' reads and the leader's queue counts.
+
+    The counters are by topic id and never decrease: a peer counts from its second consecutive response.
+    """
+
+    def __init__(self, topics: Topics, ask: AskPeers) -> None:
+        self.records_out = Counter[int]()
+        self.bytes_out = Counter[int]()
+        self.queues: dict[int, QueueTotals] = {}  # by group id
+        self._topics = topics
+        self._ask = ask
+        self._last: Mapping[str, service_pb2.Figures] = {}  # by node id
+
+    async def sample(self) -> None:
+        """Ask the peers."""
+        before, self._last = self._last, await self._ask()
+        for node_id in before.keys() & self._last.keys():
+            old, new = before[node_id], self._last[node_id]
+            self._add(self.records_out, old.records_out, new.records_out)
+            self._add(self.bytes_out, old.bytes_out, new.bytes_out)
+        self.queues = {
+            each.group_id: QueueTotals(each.ready, each.delayed, each.in_flight)
+            for figures in self._last.values()
+            for each in figures.queues
+        }
+
+    def _add(self, total: Counter[int], old: Mapping[int, int], new: Mapping[int, int]) -> None:
+        for topic_id, count in new.items():
+            total[topic_id] += max(0, count - old.get(topic_id, 0))  # less: the peer has restarted
+        for topic_id in [each for each in total if self._topics.with_id(each) is None]:
+            del total[topic_id]
 
 
 class Rates(NamedTuple):

@@ -1,7 +1,14 @@
-"""Consumer groups, as clients ask for them.
+"""Consumer groups and queues on a node. Their replicated state is in node/machine/group.
 
-keeper.py   GroupKeeper: runs the coordinator while this node leads, and proposes what it decides
-session.py  MemberSession: one member's stream on the leader
-streams.py  GroupStreams: all of them
-service.py  GroupService: offsets without a membership, settings, and what groups look like
+    coordinator.py        Coordinator: expires members and assigns partitions; no I/O
+    assignors.py          the assignment strategies
+    readers.py            which members read which topics
+    expiry.py             which groups and producer names have been unused for too long
+    keeper.py             GroupKeeper: runs the coordinator on the leader and proposes its decisions
+    session.py            a member's Join stream; member_partitions.py: its assignments and commits
+    service.py            GroupService: the unary requests; requests.py checks them
+    queue/                groups whose members get single jobs instead of partitions
+
+The state machine validates every decision. The coordinator's state is lost with the leadership, and the next
+leader starts with full leases, which can only prolong a membership.
 """

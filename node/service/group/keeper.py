@@ -16,9 +16,8 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator
+from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator, LeaseClock
 from quorumlog.node.service.group.expiry import expired, unused_names
-from quorumlog.node.service.group.lease_clock import LeaseClock
 from quorumlog.node.service.group.queue.keeper import QueueKeeper, offset_at
 from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2

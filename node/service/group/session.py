@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, Protocol
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.member import Member
@@ -15,11 +15,10 @@ from quorumlog.node.machine.result import MemberJoined, Refused
 from quorumlog.node.raft_group.leadership import not_leader
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone, run_together
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.refusal import Refusal, shutting_down
 from quorumlog.node.raft_group.session import token_at
 from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.service.call import StreamCall, parse
-from quorumlog.node.service.group.holdings import Holdings
+from quorumlog.node.service.call import StreamCall, WriteRouter, handles, parse
 from quorumlog.node.service.group.keeper import GroupKeeper, group_of
 from quorumlog.node.service.group.member_partitions import MemberPartitions
 from quorumlog.node.service.group.queue.member_jobs import MemberJobs
@@ -27,6 +26,7 @@ from quorumlog.node.service.group.requests import group_named, require_quota, se
 from quorumlog.node.service.rights import require_queue_topics, trusted_subscription
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import topic_of
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 _HEARTBEATS: Final = 3  # within a lease; without an answer for half of it, a member tries another way
@@ -36,6 +36,22 @@ _ANSWERS_MAX: Final = 100  # that wait to be written
 pb = service_pb2
 
 _ALIVE: Final = pb.GroupMessage(alive=pb.MemberAlive())
+
+
+class Holdings(Protocol):
+    """A member's partitions or jobs. A member's session has one, and tells it what the member says."""
+
+    async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:
+        """Do what the member asks for, and return the answer, if there is one now."""
+
+    def news(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
+        """Return what the member does not know yet."""
+
+    def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
+        """Return what to propose together with the end of the membership."""
+
+    def end(self) -> None:
+        """The stream is over."""
 
 
 class MemberSession:
@@ -266,3 +282,32 @@ class MemberSession:
         if self._member_id not in group.members:
             raise Refusal.of(unknown_member(group, self._member_id))
         return self._holdings.news(group)
+
+
+class GroupStreams:
+    """All sessions. A stream ends with the leadership: the member opens another, and keeps what it has."""
+
+    def __init__(self, raft_group: RaftGroup, keeper: GroupKeeper, router: WriteRouter) -> None:
+        self._raft_group = raft_group
+        self._keeper = keeper
+        self._router = router
+        self._sessions: dict[MemberSession, None] = {}  # in order of arrival
+
+    @handles(Method.JOIN_GROUP)
+    async def run(self, _raw: bytes, call: StreamCall) -> None:
+        """Serve one member; a node that does not lead relays the stream."""
+        connect_s = call.time_left_s(self._raft_group.leader_wait_s)
+        if await self._router.relay(Method.JOIN_GROUP, call, connect_s):
+            return
+        await call.accept()
+        session = MemberSession(self._raft_group, self._keeper, call)
+        self._sessions[session] = None
+        try:
+            await session.run()
+        finally:
+            self._sessions.pop(session, None)
+
+    def stop(self) -> None:
+        """End all streams."""
+        for session in self._sessions:
+            session.stop(shutting_down())

@@ -1,12 +1,11 @@
 """Queues: consumer groups whose members share partitions record by record.
 
-keeper.py         QueueKeeper: runs a dispatcher for each queue while this node leads
-member_jobs.py    MemberJobs: what one member has in hand, and what it says of it
-settler.py        Settler: replicates outcomes, those of all members together
-dead_letters.py   DeadLetters: moves records that have failed too often
-gaps.py           Gaps: finds offsets that have no record
-lanes.py          Lanes: moves delayed jobs on when their time has come
-
-delay_service.py  DelayService: makes the topic in which they wait
-inspection.py     QueueInspection: what a queue looks like from outside
+dispatcher.py    Dispatcher: assigns jobs to workers, with queue_partition.py and backlog.py; no I/O
+keeper.py        QueueKeeper: runs a dispatcher for each queue on the leader
+member_jobs.py   MemberJobs: a worker's jobs in flight, and its acknowledgements
+settler.py       Settler: replicates the outcomes of all workers in batches
+dead_letters.py  DeadLetters: moves jobs that have failed too often
+gaps.py          Gaps: finds offsets that have no record
+lanes.py         delayed jobs: creates their topic, and moves them when they are due
+inspection.py    QueueInspection: describes a queue for operators
 """

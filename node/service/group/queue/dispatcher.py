@@ -13,7 +13,7 @@ flight, waiting for a retry or delayed, and from an append or a settle until the
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from typing import Final, NamedTuple
@@ -23,7 +23,6 @@ from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.topics import Topics
 from quorumlog.node.service.group.assignors import Place
 from quorumlog.node.service.group.queue.backlog import Backlog
-from quorumlog.node.service.group.queue.breaker import Breaker
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition, Range
 from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
@@ -33,6 +32,56 @@ from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS
 HELLO_S: Final = 3.0
 WANT_MAX: Final = 1_000
 _SETTLE_S: Final = 5.0  # what the leader settles by itself, and did not come, is settled again
+DEAD_MAX: Final = 100  # in WINDOW_S
+WINDOW_S: Final = 60.0
+PAUSE_MS: Final = 300_000
+REASON: Final = f"more than {DEAD_MAX} jobs a minute became dead letters"
+_ASK_S: Final = 5.0  # what was proposed, and did not come, is proposed again
+
+
+class Breaker:
+    """Pauses a queue whose jobs all fail, so that an outage does not drain it into the dead letters.
+
+    After the pause one job is tried. If it fails, the queue pauses again.
+    """
+
+    def __init__(self) -> None:
+        self._dead: deque[float] = deque()  # when
+        self._wants: bool | None = None  # to be paused
+        self._asked_s = float("-inf")
+
+    def is_trying(self, settings: entry_pb2.GroupSettings) -> bool:
+        """Say whether a pause of ours has not been lifted yet. Only one job is given out then."""
+        return settings.pause_reason == REASON
+
+    def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
+        """Follow what becomes of jobs."""
+        if settle.given_up == entry_pb2.DEAD:
+            self._dead.append(now_s)
+            while self._dead[0] < now_s - WINDOW_S:
+                self._dead.popleft()
+            if len(self._dead) > DEAD_MAX:
+                self._wants = True
+        elif settle.failed:
+            self._wants = True if self._wants is None else self._wants
+        elif settle.runs and not settle.given_up:
+            self._wants = False
+
+    def wish(self, settings: entry_pb2.GroupSettings, now_s: float) -> entry_pb2.GroupSettings | None:
+        """Return the settings to be proposed now, or None."""
+        wants, self._wants = self._wants, None
+        is_paused = self.is_trying(settings)
+        should = wants if is_paused else wants and len(self._dead) > DEAD_MAX
+        if should is None or (not is_paused and not should) or now_s < self._asked_s + _ASK_S:
+            return None
+        self._asked_s = now_s
+        self._dead.clear()
+        changed = entry_pb2.GroupSettings()
+        changed.CopyFrom(settings)
+        # Another number than the last one: so it is known for a new pause.
+        pause_ms = PAUSE_MS + (settings.paused_for_ms == PAUSE_MS)
+        changed.paused_for_ms, changed.pause_reason = (pause_ms, REASON) if should else (0, "")
+        return changed
 
 
 class Job(NamedTuple):

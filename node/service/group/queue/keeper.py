@@ -20,7 +20,7 @@ from quorumlog.node.raft_group.reader import Place as TopicPlace
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.group.assignors import Place
-from quorumlog.node.service.group.lease_clock import LeaseClock
+from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.node.service.group.queue.dead_letters import DeadLetters
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
 from quorumlog.node.service.group.queue.gaps import Gaps

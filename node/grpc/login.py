@@ -1,17 +1,21 @@
-"""LoginGuard: the interceptor of the login port, where callers have a password or token and no certificate.
+"""The login port: gRPC for users with a password or token instead of a certificate.
 
-Anyone can connect there. So every method is served as a stream: gRPC would receive a unary request of up to
-20 MiB before the handler runs, while a stream's is read only after its caller has signed in.
+gRPC for Python either requires a client certificate or never asks for one, so one port cannot serve both.
+
+Anyone can connect to this port, so every method is served as a stream. gRPC would receive a unary request of
+up to 20 MiB before the handler runs, whereas a stream is read only after its caller is authenticated.
 """
 
 from __future__ import annotations
 
 import inspect
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import grpc
 
+from quorumlog.node.config.node_config import Config
 from quorumlog.node.grpc.guard import Continuation, set_access
+from quorumlog.node.grpc.listener import open_login_port
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.refusal import Refusal
@@ -22,9 +26,12 @@ from quorumlog.proto.login.authorization import AUTHORIZATION
 from quorumlog.proto.protocol import CALLER
 from quorumlog.proto.reason import Reason
 
+if TYPE_CHECKING:
+    from quorumlog.node.security.tls import Certificates
+
 
 class LoginGuard(grpc.aio.ServerInterceptor):
-    """See the module."""
+    """Authenticates and authorizes each call."""
 
     def __init__(self, logins: Logins, grants: Grants) -> None:
         self._logins = logins
@@ -83,3 +90,27 @@ async def _only_request(context: Any) -> Any:
     if request is grpc.aio.EOF:
         raise Refusal(Reason.BAD_REQUEST, "expected a request")
     return request
+
+
+class LoginFront:
+    """See node.Front. GrpcFront adds the methods to `port`."""
+
+    def __init__(self, config: Config, grants: Grants, certificates: Certificates) -> None:
+        """Binds the port. Raises OSError."""
+        self.logins = Logins(grants)
+        self.port = open_login_port(config, LoginGuard(self.logins, grants), certificates)
+
+    async def start(self) -> None:
+        """See Front: the port is bound already."""
+
+    async def serve(self) -> None:
+        """See Front."""
+        await self.port.server.start()
+
+    def drain(self) -> None:
+        """See Front: clients learn from the responses that another node leads."""
+
+    async def stop(self, grace_s: float) -> None:
+        """See Front."""
+        await self.port.server.stop(grace_s)
+        self.logins.close()

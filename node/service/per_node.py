@@ -1,18 +1,19 @@
-"""SegmentChecksums: this node's segments, read from the disk, verified and summed up.
-
-Two replicas with equal checksums hold the same frames: `quorumlog verify` compares them. Only applied
-entries count, since the rest may still be replaced. One caller at a time gets them, at a bounded rate, and
-the reading happens in a thread.
-"""
+"""Requests about one node's own data: segment checksums, a snapshot for backups, and diagnostics."""
 
 from __future__ import annotations
 
 import asyncio
+import platform
+import sys
 from bisect import bisect_left, bisect_right
 from itertools import pairwise
+from pathlib import Path
+from typing import Final
 
+from quorumlog.node.logs.output import recent
+from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.call import StreamCall, handles, parse
+from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.proto import service_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.methods import Method
@@ -26,10 +27,16 @@ _BYTES_PER_S = 64 * 10**6  # if the caller names no rate: a fraction of what a d
 _BYTES_PER_S_MAX = 10**9
 _BYTES_PER_S_MIN = 64 * 1024
 _STEP_COST = 512 * 1024
+PIECE_BYTES: Final = 1 << 20
+FILES_MAX: Final = 10_000
 
 
 class SegmentChecksums:
-    """See the module."""
+    """Reads, verifies and checksums this node's segments, for `quorumlog verify` to compare replicas.
+
+    Only applied entries count, since later ones may still be replaced. It serves one caller at a time, and
+    reads in a thread at a limited rate.
+    """
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._consensus = raft_group.consensus
@@ -112,3 +119,69 @@ def _add_entries(answer: service_pb2.SegmentSum, log: Log, index: int) -> int:
     answer.bytes += end
     answer.crc32c = crc32c(memoryview(raw)[:end], answer.crc32c)
     return index
+
+
+class StateExport:
+    """Exports a snapshot of the replicated state for a backup, which fetches the records separately."""
+
+    def __init__(self, raft_group: RaftGroup) -> None:
+        self._machine = raft_group.machine
+        self._freshness = raft_group.freshness
+        self._consensus = raft_group.consensus
+        self._leases = raft_group.backup_leases
+
+    @handles(Method.READ_STATE)
+    async def read(self, raw: bytes, call: StreamCall) -> None:
+        """Write the state in pieces. It covers all that was acknowledged before the call.
+
+        The lease is taken first, so that the cleaner starts nothing new after the state.
+        """
+        request = parse(service_pb2.ReadStateRequest, raw)
+        is_leased = False
+        if request.lease_step == service_pb2.LEASE_STEP_RELEASE:
+            self._leases.release(request.lease_id)
+        elif request.lease_id and self._consensus.is_leader:
+            is_leased = self._leases.renew(request.lease_id)
+        if request.lease_step != service_pb2.LEASE_STEP_TAKE:
+            await call.write(service_pb2.StatePiece(is_leased=is_leased).SerializeToString())
+            return
+        await self._freshness.reached(service_pb2.CONSISTENCY_LINEARIZABLE, 0, deadline_of(call, WAIT_S))
+        state = await asyncio.to_thread(self._machine.cut().to_bytes)
+        for position in range(0, len(state), PIECE_BYTES):
+            piece = service_pb2.StatePiece(data=state[position : position + PIECE_BYTES], is_leased=is_leased)
+            await call.write(piece.SerializeToString())
+
+
+class DiagnosisService:
+    """Collects diagnostics for `quorumlog debug bundle`."""
+
+    def __init__(self, data: Path) -> None:
+        """`data`: the node's directory."""
+        self._data = data
+
+    @handles(Method.DIAGNOSE)
+    async def describe(self, raw: bytes, _call: Call) -> bytes:
+        """Return the last lines of this process's log, its files, and what it runs on."""
+        parse(service_pb2.DiagnoseRequest, raw)
+        return service_pb2.DiagnoseResponse(
+            log=map(_printable, list(recent)),
+            files=await asyncio.to_thread(_files, self._data),
+            platform=f"Python {sys.version}\n{platform.platform()}",
+        ).SerializeToString()
+
+
+def _files(data: Path) -> list[str]:
+    """Return size, time of change and name of each file; of very many the first by name."""
+    found = []
+    for path in sorted(data.rglob("*"))[:FILES_MAX]:
+        try:
+            stat = path.stat()
+        except FileNotFoundError:  # it went meanwhile
+            continue
+        found.append(_printable(f"{stat.st_size:>12} {int(stat.st_mtime)} {path.relative_to(data)}"))
+    return found
+
+
+def _printable(text: str) -> str:
+    """Return text that protobuf takes: names of files may be any bytes."""
+    return text.encode(errors="replace").decode()

@@ -1,19 +1,52 @@
-"""The limit on open files, and the share of it that clients get."""
+"""The node's process and the operating system: the limit on open files, and notifications to systemd."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
+import os
 import resource
+import socket
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
 from quorumlog.node.config.node_config import Config
 
 logger = logging.getLogger(__name__)
-
 # For the log's files, peers, the HTTP port and the interpreter. Each of these has a bound of its own.
 _OTHER_DESCRIPTORS: Final = 1024
+
+
+class ServiceManager:
+    """Tells systemd that the node is ready, alive or stopping, by sd_notify(3). Needs NOTIFY_SOCKET.
+
+    If the unit sets WatchdogSec, systemd restarts a node whose event loop has hung for that long.
+    """
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self._address = environment.get("NOTIFY_SOCKET", "")
+        is_watched = environment.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
+        self._watchdog_s = int(environment.get("WATCHDOG_USEC", "0")) / 1e6 if is_watched else 0.0
+
+    def tell(self, *states: str) -> None:
+        """Send states such as READY=1."""
+        if not self._address:
+            return
+        # An address that begins with @ is a name that no file has.
+        address = "\0" + self._address[1:] if self._address.startswith("@") else self._address
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifying:
+                notifying.sendto("\n".join(states).encode(), address)
+        except OSError as error:
+            logger.warning("systemd is not told %s: %s", states[0], error)
+
+    async def keep_alive(self) -> None:
+        """Tell it again and again that the event loop runs."""
+        while self._address and self._watchdog_s:
+            self.tell("WATCHDOG=1")
+            await asyncio.sleep(self._watchdog_s / 2)
 
 
 def fit_descriptor_limit(config: Config) -> Config:

@@ -1,4 +1,8 @@
-"""Says which members of a new cluster the DNS does not know: a wrong name looks like a late node."""
+"""Checks the addresses of members, because a wrong address looks like a node that is slow to start.
+
+A new cluster logs the names that DNS cannot resolve. AddMember first connects to the new node: a wrong
+address would leave a learner in the cluster forever.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +17,7 @@ from quorumlog.node.config.parse import Address
 logger = logging.getLogger(__name__)
 
 _PAUSE_S: Final = 1.0
+_REDIAL_S = 0.2  # it may be starting
 
 
 async def why_unknown(host: str) -> str:
@@ -46,3 +51,22 @@ async def watch_names(
         if not missing:
             return
         await asyncio.sleep(pause_s)
+
+
+async def why_unreachable(address: str, timeout_s: float) -> str:
+    """Return why no node listens at a peer address; empty: one does. It has that long to begin."""
+    host, _, port = address.rpartition(":")
+    why = "no answer"
+    try:
+        async with asyncio.timeout(timeout_s):
+            while True:
+                try:
+                    _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+                except OSError as error:
+                    why = error.strerror or str(error)
+                    await asyncio.sleep(_REDIAL_S)
+                    continue
+                writer.transport.abort()
+                return ""
+    except TimeoutError:
+        return f"{why} within {timeout_s:.1f} s"
