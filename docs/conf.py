@@ -83,7 +83,7 @@ def _linked(match: re.Match[str]) -> str:
     if name not in quorumlog.client.__all__:
         return name
     of_errors = issubclass(getattr(quorumlog.client, name), Exception) or name == "Attempt"
-    return f":py:obj:`~quorumlog.client.{'errors.' if of_errors else ''}{name}`"
+    return f":py:obj:`~quorumlog.client.{'base.errors.' if of_errors else ''}{name}`"
 
 
 def _prose(line: str) -> str:

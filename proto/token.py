@@ -36,9 +36,9 @@ class BadToken(ValueError):
 
 
 class Token(bytes):
-    """A token as bytes; `str()` gives its text form. Empty: it asks for nothing.
+    """A position in the log, for read-your-writes with `after=`. `str()` gives its text form.
 
-    A Token is made from bytes without a check, and checked when it is looked into.
+    An empty token requires nothing of a read. The constructor does not validate its bytes; parse() does.
     """
 
     __slots__ = ()

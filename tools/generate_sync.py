@@ -58,10 +58,15 @@ class Source:
         found = (node for node in self.tree.body if isinstance(node, ast.Import | ast.ImportFrom))
         return "\n".join(map(ast.unparse, found))
 
-    def public_methods(self) -> Iterator[Method]:
-        """Yield the constructor and the public methods of the file's asynchronous class."""
+    @property
+    def twin(self) -> ast.ClassDef:
+        """The file's asynchronous class."""
         classes = (node for node in self.tree.body if isinstance(node, ast.ClassDef))
-        for method in next(each for each in classes if each.name.startswith("Async")).body:
+        return next(each for each in classes if each.name.startswith("Async"))
+
+    def public_methods(self) -> Iterator[Method]:
+        """Yield the constructor and the public methods of that class."""
+        for method in self.twin.body:
             if isinstance(method, Method) and (method.name == "__init__" or not method.name.startswith("_")):
                 yield method
 
@@ -84,7 +89,10 @@ def generate() -> str:
 def _class(template: Source, node: ast.ClassDef, twins: list[Source]) -> str:
     written = {method.name: method for method in node.body if isinstance(method, Method)}
     own = [each for name, each in written.items() if name.startswith("__") and name != "__init__"]
-    parts = [template.lines(node.lineno, node.body[0].end_lineno or 0)]
+    source, described = (template, node) if ast.get_docstring(node) else (twins[0], twins[0].twin)
+    docstring = source.lines(described.body[0].lineno, described.body[0].end_lineno or 0)
+    docstring = docstring if source is template else _blocking(docstring)
+    parts = [f"{template.lines(node.lineno, node.lineno)}\n{docstring}"]
     if "__init__" in written and node.name != "Client":  # whose constructor is its twin's
         own.insert(0, written["__init__"])
     parts += [_with_comments(template, method) for method in own]
@@ -98,9 +106,7 @@ def _class(template: Source, node: ast.ClassDef, twins: list[Source]) -> str:
 def _method(name: str, method: Method, twin: Source, written: Method | None, template: Source) -> str:
     """Return a method with the signature and docstring of its twin, and its own body."""
     docstring = method.body[0]
-    head = "\n".join([*_decorators(method), twin.lines(method.lineno, docstring.end_lineno or 0)])
-    for pattern, new in CHANGES.items():
-        head = re.sub(pattern, new, head)
+    head = _blocking("\n".join([*_decorators(method), twin.lines(method.lineno, docstring.end_lineno or 0)]))
     inner = f"self._{name.lower()}.{method.name}"
     if written is not None:
         body = template.lines(written.lineno + 1, written.end_lineno or 0)
@@ -113,6 +119,12 @@ def _method(name: str, method: Method, twin: Source, written: Method | None, tem
         returns = "" if ast.unparse(method.returns or ast.Constant(None)) == "None" else "return "
         body = f"        {returns}self._thread.run({inner}({_arguments(method)}))"
     return f"{head}\n{body}"
+
+
+def _blocking(text: str) -> str:
+    for pattern, new in CHANGES.items():
+        text = re.sub(pattern, new, text)
+    return text
 
 
 def _decorators(method: Method) -> list[str]:

@@ -1,7 +1,7 @@
 """The client library.
 
     from quorumlog.client import AsyncClient      # async with, await, async for
-    from quorumlog.client import Client           # with, plain calls, for: the same names
+    from quorumlog.client import Client           # the same API with blocking calls
 
 The parts, from the ground up; those without I/O take clock and randomness as arguments:
 

@@ -49,18 +49,14 @@ from quorumlog.proto.protocol import DEFAULT_SERVERS, MIB, RECORD_BYTES_MAX
 
 
 class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
-    """A cluster, seen from a program.
+    """A client of one cluster, for asyncio. Use it from one event loop only.
 
-        async with AsyncClient("host1:9650,host2:9650") as client:
-            await client.create_topic("orders", partitions=3)
-            async with client.producer() as producer:
-                await producer.send("orders", b"value")
+    async with AsyncClient("host1:9650,host2:9650") as client:
+        await client.create_topic("orders", partitions=3)
+        async with client.producer() as producer:
+            await producer.send("orders", b"value")
 
-    `bootstrap_servers`: one reachable node is enough; the others are found. `route`: "leader" sends writes
-    to the leader directly if it can be reached, "any" leaves forwarding to the nodes. `tls`: the files
-    of a certificate; without them the client speaks plain text. `require_leader`: connect() fails while
-    there is no leader; without it a node that only serves reads is enough. `cluster`: the name that the
-    cluster must have; without it, that of the first node that answers. Use it from one event loop only.
+    Methods with a `consistency` argument accept the same levels as consumer().
     """
 
     def __init__(
@@ -77,9 +73,20 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         cluster: str | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> None:
-        """`config`: options by name, dotted or not, also Kafka's if they mean the same.
+        """Create a client. It connects when its `with` block is entered, or in connect().
 
-        Raises UnknownOption with the nearest valid name.
+        `bootstrap_servers`: "host:port" addresses, as a list or separated by commas. One reachable node is
+        enough; the client discovers the others.
+        `client_id`: a name for this client, of at most 200 printable characters.
+        `route`: "leader" sends writes directly to the leader if it is reachable; "any" lets the nodes forward
+        them.
+        `connect_timeout_ms`, `request_timeout_ms`, `attempt_timeout_ms`: the time limits for connect(), for
+        one call including its retries, and for one node's response.
+        `tls`: the certificates or credentials; None uses plaintext.
+        `require_leader`: if False, connect() accepts a node that knows no leader and can only serve reads.
+        `cluster`: the expected cluster name; None accepts that of the first node that responds.
+        `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
+        Raises UnknownOption, which suggests the closest valid name.
         """
         options = ConnectionOptions(
             bootstrap_servers,
@@ -128,17 +135,17 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         await self._end(error)
 
     async def connect(self) -> None:
-        """Reach a node that knows the leader; with require_leader=False, any node.
+        """Connect to a node that knows the leader, or to any node if `require_leader` is False.
 
-        All endpoints are asked at the same time. Raises within `connect_timeout_ms`, with every endpoint and
-        its failure: NoLeader if nodes answer and none leads, Unsupported or Unauthenticated if all say so,
-        else ConnectionFailed.
+        All bootstrap servers are tried in parallel for up to `connect_timeout_ms`. Raises NoLeader if nodes
+        respond but know no leader, Unsupported or Unauthenticated if every node reports that, and otherwise
+        ConnectionFailed. The error lists each address and its failure.
         """
         await self._connection.connect()
         self._process = os.getpid()
 
     async def close(self) -> None:
-        """Flush and close the producers and consumers, then the connections. Raises as flush() does."""
+        """Flush and close all producers and consumers, then disconnect. Raises the errors of flush()."""
         self._conclude_consumers()
         await self._end(None)
 
@@ -187,21 +194,23 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         value_serializer: Callable[[V], bytes] | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> AsyncProducer[K, V]:
-        """Return a producer: see AsyncProducer.
+        """Create a new AsyncProducer.
 
-        `delivery_timeout_ms`: from the call to the acknowledgement, waiting for room and retries included.
-        `max_batch_size`, `linger_ms`: how many bytes of a partition may gather, and how long a record may
-        wait for others if nothing is under way; by default it leaves at once.
-        `exit_flush_ms`: how long a program that ends without close() waits for records under way.
-        `buffer_memory`: bytes of unacknowledged records; more have to wait.
+        `delivery_timeout_ms`: the time limit from a send to its acknowledgement, including retries and the
+        wait for buffer space.
+        `max_batch_size`, `max_record_size`: the maximum bytes in one partition's batch, and in one record.
+        `buffer_memory`: the maximum bytes of unacknowledged records. Further sends wait (backpressure).
         `compression_type`: None, "lz4" or "zstd".
-        `partitioner`: given the key as bytes (or None) and how many partitions there are, returns one; by
-        default Kafka's murmur2 hash of the key decides.
-        `on_delivery`: called for each record with (None, its RecordMetadata), or with the error and metadata
-        whose offset is -1; on the client's event loop, so it must not block. flush() raises nevertheless.
-        `key_serializer`, `value_serializer`: turn values into bytes; not called with None.
-        `config`: options by name, dotted or not, also Kafka's if they mean the same.
-        Raises UnknownOption, with the nearest valid name.
+        `enable_idempotence`: whether the cluster deduplicates the producer's own retries.
+        `linger_ms`: how long a record may wait for others while no batch is in flight.
+        `exit_flush_ms`: how long a process that exits without close() waits for records in flight.
+        `partitioner`: takes the key (bytes or None) and the partition count, and returns a partition. The
+        default is Kafka's murmur2 hash of the key.
+        `on_delivery`: called for each record with (None, RecordMetadata), or with the error and metadata
+        whose offset is -1. It runs on the event loop and must not block. flush() still raises for failures.
+        `key_serializer`, `value_serializer`: convert a key or value to bytes. They are not called for None.
+        `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
+        Raises UnknownOption, which suggests the closest valid name.
         """
         options = ProducerOptions(
             delivery_timeout_ms,
@@ -247,37 +256,42 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         offsets: OffsetStore | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> AsyncConsumer[K, V]:
-        """Return a consumer: see AsyncConsumer.
+        """Create a new AsyncConsumer of `topics`. Without topics, call its assign() or subscribe().
 
-        `topics`: all their partitions, or `partitions`; none: call assign().
-        `start`: "earliest", "latest", an offset, -N for the last N of each partition, a datetime (or the
-        same as ISO 8601), or how long ago: a timedelta, "-1h30m".
-        `end`: the same, settled when it starts; the record there is not read any more. None follows.
-        `reverse`: the newest first, each partition for itself, from `end` back to `start`.
-        `strict`: raise DeletesMissed if records of a compacted topic were read whose deletion is gone.
-        `from_node`: "any", "leader", "nearest" by round trip as a stream starts; or a node's id or address.
-        `consistency`: "session" sees this client's own writes on every replica, "committed" whatever the
-        replica has, "linearizable" every record acknowledged before reading began (a majority
-        confirms it when a stream starts, not for each record).
-        `after`: the metadata or the token of a write that must be seen; the token also as text.
-        `key_deserializer`, `value_deserializer`: turn bytes into the record's key and value, except null.
+        `partitions`: the partition numbers to read; None reads all.
+        `start`: "earliest", "latest", an offset, -N for the last N records of each partition, a datetime or
+        its ISO 8601 form, or an age such as "-1h30m" or a timedelta.
+        `end`: where to stop, exclusive, in the same forms. It is resolved when the consumer starts. None
+        follows the topic indefinitely.
+        `from_node`: the replica to read: "any", "leader", a node's id or address, or "nearest", which
+        measures round trips when a stream starts.
+        `consistency`: "session" reads this client's own writes on any replica; "committed" reads whatever the
+        replica has; "linearizable" reads every record acknowledged before reading began. A majority confirms
+        the latter once per stream, not per record.
+        `after`: a write that must be visible: its metadata, its token or the token's text form.
+        `max_buffered_bytes`, `max_fetch_bytes`: the size of the prefetch buffer, and of one fetch.
+        `reverse`: read each partition from `end` back to `start`, newest record first.
+        `strict`: raise DeletesMissed if compaction may have removed a tombstone before it was read.
+        `key_deserializer`, `value_deserializer`: convert bytes to a key or value. They are not called for
+        None.
+        `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
 
-        `group`: share the topics' partitions with all consumers of this name, each partition for one of them.
-        The cluster keeps how far the group is; `start` is where a new group begins. A topic may be a
-        pattern, such as "orders.*", or a regular expression, as re.compile("orders-[a-z]+"), for the whole
-        name. Both stand for topics that come later, too.
-        `commit`: "after" counts a record when you ask for the next one, "manual" when you call commit(),
-        "before" when you get it: after a crash some are left out, and none comes twice.
-        `commit_interval_ms`: how often "after" tells the cluster.
-        `session_timeout_ms`: a consumer that is silent for so long loses its partitions.
-        `instance_id`: a process that is started again under it keeps its partitions.
-        `on_assigned`, `on_revoked`, `on_lost`: called with partitions before their first record; when they
-        are to be given back, which waits for the function; when another consumer may have them already.
-        `on_gap`: a plain function of a partition, the first offset that retention took before the group had
-        read it, and the first that is there. Without it the client's log has a warning.
-        `offsets`: where the group is in a database of yours: see SqlOffsets.
-        `config`: options by name, dotted or not, also Kafka's if they mean the same.
-        Raises UnknownOption, with the nearest valid name.
+        With `group`, the consumer joins that consumer group, which assigns each partition to one member and
+        stores the committed offsets. `start` then applies only to a new group. A topic may be a pattern such
+        as "orders.*", or a compiled regular expression for the whole name; both also match future topics.
+
+        `commit`: "after" marks a record as processed when you request the next one (at-least-once); "manual"
+        when you call commit(); "before" when you receive it (at-most-once).
+        `commit_interval_ms`: how often "after" commits to the cluster.
+        `session_timeout_ms`: a consumer that sends no heartbeat for this long loses its partitions.
+        `instance_id`: static membership. A process that restarts with the same id keeps its partitions.
+        `on_assigned`: called with newly assigned partitions, before their first record.
+        `on_revoked`: called before partitions are released. The rebalance waits for it.
+        `on_lost`: called with partitions that another consumer may already own.
+        `on_gap`: a plain function, called when retention has deleted records that the group had not read. It
+        takes the partition, the first missing offset and the first available one. The default logs a warning.
+        `offsets`: stores the group's offsets in your own database; see SqlOffsets.
+        Raises UnknownOption, which suggests the closest valid name.
         """
         options = ConsumerOptions(
             partitions,
@@ -322,10 +336,10 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
     ) -> AsyncProcessor[K, V]:
-        """Return a processor: see AsyncProcessor. Other arguments: see consumer() and producer().
+        """Create a new AsyncProcessor. Other arguments are those of consumer() and producer().
 
-        `idle_ms`: end when no record has come for so long, but not during an outage; None: never.
-        `max_records`: in one step.
+        `idle_ms`: stop when no record has arrived for this long, except during an outage. None never stops.
+        `max_records`: the maximum number of records in one batch.
         """
         count = arguments.whole_number("max_records", max_records, 1, arguments.INT64_MAX)
         consumer: AsyncConsumer[K, V] = self.consumer(
@@ -356,16 +370,18 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         session_timeout_ms: int = 30_000,
         idle_ms: int | None = None,
     ) -> None:
-        """Call `handler(record, results)` for each record of a group, until it is cancelled.
+        """Call `handler(record, results)` for each record of a consumer group, until cancelled.
 
-        `results.send()` writes records together with the offsets, so each record has its results once,
-        whatever dies; a failed attempt writes nothing. A plain function runs in a thread. What a handler does
-        elsewhere may be done again. Finished records are committed every second, before a rebalance, and when
-        the call ends.
-        `concurrency`: so many handlers at a time; records with the same key stay in order.
-        `attempts`: at a record whose handler raises; then it goes to the topic `dead_letters`, or without one
-        the error ends the call. So does a record whose results the cluster refuses.
-        `idle_ms`: end when no record has come for so long, but not during an outage. Others: see consumer().
+        Records sent with `results.send()` are committed atomically with the input offsets, so results are
+        exactly-once and a failed attempt writes nothing. Other side effects of the handler may be repeated. A
+        plain function runs in a thread. Finished records are committed every second, before a rebalance, and
+        when the call ends. Other arguments are those of consumer().
+
+        `concurrency`: the number of handlers that run at once. Records with the same key stay in order.
+        `attempts`: how often a record is tried if its handler raises.
+        `dead_letters`: the topic for records whose last attempt failed or whose results the cluster rejected.
+        Without it, this call raises the error.
+        `idle_ms`: return when no record has arrived for this long, except during an outage.
         """
         handling = Handling(handler, concurrency, attempts, dead_letters)
         if dead_letters is not None:
@@ -394,12 +410,13 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
     ) -> AsyncQueue[K, V]:
-        """Return a queue: see AsyncQueue. Others: see consumer().
+        """Create a new AsyncQueue. Other arguments are those of consumer().
 
-        `concurrency`: how many jobs you work on at the same time.
-        `max_attempts`, `dead_letters`: after so many failures (5) a record goes to that topic; without one
-        it is tried on. A value that the group has already stays, with a warning: see configure_group().
-        `idle_ms`: end when no job has come for so long, and the leader has none; None: never.
+        `concurrency`: the number of jobs that this worker processes at once.
+        `max_attempts`, `dead_letters`: a job that has failed this often (5 by default) moves to this
+        dead-letter topic. Without the topic, it is retried indefinitely. If the group already has another
+        value, that value is kept and a warning is logged; change it with configure_group().
+        `idle_ms`: stop when no job has arrived for this long and the leader has none. None never stops.
         """
         options = QueueOptions(
             arguments.text("group", group),
@@ -416,9 +433,10 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         return AsyncQueue(self._connection, options, lambda: self._shared_producer)
 
     async def redrive_group(self, name: str) -> int:
-        """Give a queue its dead letters again, each once, as new jobs; return how many.
+        """Requeue each of a queue's dead letters exactly once, as a new job, and return their number.
 
-        Other readers of the topic get nothing. Letters that come meanwhile stay. Raises UnknownGroup.
+        Other consumers of the original topic do not see these jobs. Dead letters that arrive during the call
+        are not requeued. Raises UnknownGroup.
         """
         # The dead letters are read as a queue of their own. One transaction acknowledges a letter and writes
         # its new job, so concurrent calls cannot redrive it twice.
@@ -465,7 +483,10 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
     ) -> AsyncTable[K, V]:
-        """Return a table: see AsyncTable. `store`: a file to keep it in. Others: see producer()."""
+        """Create a new AsyncTable. For the serializers and deserializers, see producer() and consumer().
+
+        `store`: a file that persists the table across restarts. None keeps the table in memory.
+        """
         serdes = Serdes(key_serializer, value_serializer, key_deserializer, value_deserializer)
         entries = MemoryStore() if store is None else FileStore(store)
         return AsyncTable(
@@ -483,9 +504,9 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         key_serializer: Callable[[K], bytes] | None = None,
         value_serializer: Callable[[V], bytes] | None = None,
     ) -> AsyncTransaction[K, V]:
-        """Return a transaction: see AsyncTransaction. It holds up to 12 MiB of records.
+        """Create a new AsyncTransaction of up to 12 MiB. Other arguments are those of producer().
 
-        `timeout_ms`: for its end; None: the client's `request_timeout_ms`. Others: see producer().
+        `timeout_ms`: the time limit for the commit; None uses the client's `request_timeout_ms`.
         """
         options = TransactionOptions(compression_type, partitioner, key_serializer, value_serializer)
         return AsyncTransaction(self._connection, self._transactors, options, timeout_ms)
@@ -500,9 +521,9 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         key_serializer: Callable[[K], bytes] | None = None,
         value_serializer: Callable[[V], bytes] | None = None,
     ) -> AsyncOutbox[K, V]:
-        """Return an outbox: see AsyncOutbox.
+        """Create a new AsyncOutbox. Other arguments are those of producer().
 
-        `name`: 1 to 249 bytes; the cluster keeps it, with its mark. Others: see producer().
+        `name`: identifies the outbox across restarts, in 1 to 249 bytes. The cluster stores it with its mark.
         """
         options = TransactionOptions(compression_type, partitioner, key_serializer, value_serializer)
         return AsyncOutbox(self._connection, arguments.text("name", name), options, delivery_timeout_ms)

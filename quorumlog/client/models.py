@@ -1,10 +1,9 @@
-"""Serializers for classes that describe a record: dataclasses, pydantic models and msgspec structs, as JSON.
+"""JSON serializers for dataclasses, pydantic models and msgspec structs.
 
     client.producer(value_serializer=ModelSerializer(Order))            # Producer[bytes, Order]
     client.consumer("orders", value_deserializer=ModelDeserializer(Order))   # Consumer[bytes, Order]
 
-pydantic and msgspec are no dependencies: a program that has such a class has its library. msgspec reads and
-writes dataclasses, too.
+Install pydantic or msgspec yourself; quorumlog does not depend on them. Dataclasses need msgspec.
 """
 
 from __future__ import annotations
@@ -20,10 +19,10 @@ _Model = TypeVar("_Model")
 
 
 class ModelSerializer(Generic[_Model]):
-    """Instances of a dataclass, a pydantic model or a msgspec struct, to JSON."""
+    """Encodes instances of a dataclass, a pydantic model or a msgspec struct as JSON."""
 
     def __init__(self, model: type[_Model]) -> None:
-        """Raises WrongType for a class of another kind, MissingExtra for a dataclass without msgspec."""
+        """Raises WrongType for any other class, and MissingExtra for a dataclass if msgspec is missing."""
         self._model = model
         self._encode, _ = _codec(model)
 
@@ -35,10 +34,10 @@ class ModelSerializer(Generic[_Model]):
 
 
 class ModelDeserializer(Generic[_Model]):
-    """JSON, to instances of a dataclass, a pydantic model or a msgspec struct."""
+    """Decodes JSON into instances of a dataclass, a pydantic model or a msgspec struct."""
 
     def __init__(self, model: type[_Model]) -> None:
-        """Raises WrongType for a class of another kind, MissingExtra for a dataclass without msgspec."""
+        """Raises WrongType for any other class, and MissingExtra for a dataclass if msgspec is missing."""
         _, self._decode = _codec(model)
 
     def __call__(self, content: bytes) -> _Model:

@@ -1,25 +1,17 @@
-"""Offsets of a group in the database of its results, so that each record counts once there.
+"""Offset stores: a group's offsets in the database that holds its results, for exactly-once processing.
 
-    offsets = SqlOffsets(lambda: sqlite3.connect("bar.db"))
-    offsets.create_table()
-    with client.consumer("orders", group="billing", offsets=offsets) as consumer:
-        for record in consumer:
-            with database:  # both, or neither
-                database.execute("insert into drinks values (?)", [record.value])
-                offsets.save(database, record)
-
-Each row has a fence: the number of the grant that its partition was given out with. A consumer that gets a
-partition writes its fence first, in a transaction of its own. The row's lock waits for one that is about to
-commit under the old fence, and every later `save` of that one finds another fence and fails. So the database
-stops a process that was taken for dead, whenever it wakes up.
+Each row has a fence: the number of its partition's assignment. A consumer that is assigned a partition first
+writes its fence, in a separate transaction. The row lock makes it wait for a commit in progress under the old
+fence, and every later `save` by the old owner fails. The database therefore stops a zombie consumer whenever
+it wakes up.
 
 Only a seek of the group overrides a row. Its stamp lies between the fences before it and those after it, so
-the first claim after it finds a lower fence, and no later claim does. A restore from a backup works the
-same way: the first claim after it lowers the row to where the restored partition ended, since the offsets
-from there on have new records.
+the first claim after it finds a lower fence, and no later claim does. A restore from a backup works the same
+way: the first claim after it lowers the row to where the restored partition ended, since the offsets from
+there on have new records.
 
-The column `mark` holds the saved offset with the times of its record. While it matches `next_offset`,
-the consumer checks it against the log: see consumer/history.py. A table without that column is not checked.
+The column `mark` holds the saved offset with the times of its record. While it matches `next_offset`, the
+consumer checks it against the log: see consumer/history.py. A table without that column is not checked.
 """
 
 from __future__ import annotations
@@ -69,7 +61,7 @@ class _Offsets:
     """What both stores know."""
 
     def __init__(self, connect: Callable[[], Any], table: str = _TABLE) -> None:
-        """`connect` makes a connection that is closed soon. Use one store for one consumer."""
+        """`connect` opens a short-lived database connection. Use a separate store for each consumer."""
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_.]*", table):
             raise UnknownOption(f"table: expected a name without quotes, got {table!r}")
         self._connect = connect
@@ -130,10 +122,21 @@ class _Offsets:
 
 
 class SqlOffsets(_Offsets):
-    """Offsets in a table of a database, through a DB-API driver, Django or SQLAlchemy: see the module."""
+    """Stores a group's offsets in your SQL database, so that they commit atomically with your results.
+
+        offsets = SqlOffsets(lambda: sqlite3.connect("bar.db"))
+        offsets.create_table()
+        with client.consumer("orders", group="billing", offsets=offsets) as consumer:
+            for record in consumer:
+                with database:  # one transaction
+                    database.execute("insert into drinks values (?)", [record.value])
+                    offsets.save(database, record)
+
+    It works with DB-API drivers, Django and SQLAlchemy. The default `table` is `quorumlog_offsets`.
+    """
 
     def create_table(self) -> None:
-        """Create the table if it is not there."""
+        """Create the offsets table if it does not exist."""
         connection = self._connect()
         try:
             try:
@@ -151,7 +154,7 @@ class SqlOffsets(_Offsets):
             connection.close()
 
     def claim(self, group: str, claims: Mapping[TopicPartition, Claim]) -> dict[TopicPartition, int]:
-        """See group.options.OffsetStore. The consumer calls it, in a thread."""
+        """Fence the previous owners of partitions and return the stored offsets. The consumer calls this."""
         self._group, self._history_marks = group, {}
         connection = self._connect()
         try:
@@ -164,10 +167,10 @@ class SqlOffsets(_Offsets):
         return found
 
     def save(self, connection: Any, *records: Record[Any, Any]) -> None:
-        """Keep in a transaction of yours that these records are done.
+        """Mark these records as processed, within your open transaction on `connection`.
 
-        Raises GroupFenced if another consumer has one of the partitions. Roll the transaction back then, and
-        discard the records that you still hold: the consumer resumes at the offsets in the database.
+        Raises GroupFenced if another consumer owns one of the partitions. Roll back the transaction and
+        discard the records that you still hold; the consumer resumes at the offsets in the database.
         """
         for place, mark in self._last(records).items():
             statement, values = self._saving(place, mark)
@@ -227,10 +230,10 @@ def _in_style(statement: str, paramstyle: str) -> str:
 
 
 class AsyncpgOffsets(_Offsets):
-    """The same for asyncpg: `connect` is a coroutine function, and so are the methods."""
+    """The asyncpg version of SqlOffsets. `connect` and the methods are coroutine functions."""
 
     async def create_table(self) -> None:
-        """Create the table if it is not there."""
+        """Create the offsets table if it does not exist."""
         connection = await self._connect()
         try:
             try:
@@ -244,7 +247,7 @@ class AsyncpgOffsets(_Offsets):
             await connection.close()
 
     async def claim(self, group: str, claims: Mapping[TopicPartition, Claim]) -> dict[TopicPartition, int]:
-        """See group.options.OffsetStore."""
+        """Fence the previous owners of partitions and return the stored offsets. The consumer calls this."""
         self._group, self._history_marks = group, {}
         connection = await self._connect()
         try:
@@ -259,7 +262,7 @@ class AsyncpgOffsets(_Offsets):
         return found
 
     async def save(self, connection: Any, *records: Record[Any, Any]) -> None:
-        """See SqlOffsets.save()."""
+        """Mark these records as processed, within your open transaction; see SqlOffsets.save()."""
         for place, mark in self._last(records).items():
             statement, values = self._saving(place, mark)
             if await connection.execute(self._sql(statement), *values) != "UPDATE 1":

@@ -1,9 +1,9 @@
-"""Serializers and deserializers that come along. Any callable does as well:
+"""Built-in serializers and deserializers. Any other callable also works, for example with protobuf:
 
-    value_serializer=Order.SerializeToString, value_deserializer=Order.FromString              protobuf
+    value_serializer=Order.SerializeToString, value_deserializer=Order.FromString
 
-For dataclasses, pydantic models and msgspec structs models.py has ModelSerializer and ModelDeserializer.
-A serializer takes a value and returns bytes; a deserializer takes bytes. Neither gets None, a tombstone.
+A serializer takes a value and returns bytes, and a deserializer does the reverse. Neither is called for a
+tombstone. For dataclasses, pydantic and msgspec, use ModelSerializer and ModelDeserializer.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 
 
 class JsonSerializer:
-    """Anything that json can write, to compact UTF-8. `default` as for json.dumps()."""
+    """Encodes a value as compact UTF-8 JSON. `default` has the same meaning as in json.dumps()."""
 
     def __init__(self, default: Callable[[Any], Any] | None = None) -> None:
         self._encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=default).encode
@@ -25,7 +25,7 @@ class JsonSerializer:
 
 
 class JsonDeserializer:
-    """JSON, to dictionaries, lists and so on."""
+    """Decodes JSON into dictionaries, lists and scalars."""
 
     def __call__(self, content: bytes) -> Any:
         """Return the decoded value. Raises ValueError."""
@@ -33,7 +33,7 @@ class JsonDeserializer:
 
 
 class StringSerializer:
-    """A str, to bytes."""
+    """Encodes a str, by default as UTF-8."""
 
     def __init__(self, encoding: str = "utf-8") -> None:
         self._encoding = encoding
@@ -44,7 +44,7 @@ class StringSerializer:
 
 
 class StringDeserializer:
-    """Bytes, to a str."""
+    """Decodes bytes into a str, by default as UTF-8."""
 
     def __init__(self, encoding: str = "utf-8") -> None:
         self._encoding = encoding

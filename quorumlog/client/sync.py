@@ -1,7 +1,7 @@
-"""Client, Producer and Consumer for programs without asyncio: the same names, and calls that block.
+"""Client and the other blocking classes, for programs without asyncio.
 
-They run the asynchronous ones on an event loop thread of their own, so that sending and fetching go on while
-the program does something else. All methods may be called from any thread.
+They run the asynchronous classes on a background event loop thread, so sending and fetching continue while
+the program does other work. All methods may be called from any thread.
 
 Generated from the asynchronous classes and sync.py.in by `make sync`.
 """
@@ -81,12 +81,13 @@ _AT_ONCE = 1000
 
 
 class Producer(Surface, Generic[K, V]):
-    """Sends records. Made by Client.producer(); use it with `with`, which flushes.
+    """Sends records. Create it with Client.producer(); leaving its `with` block flushes it.
 
-        metadata = producer.send("orders", b"value")     # acknowledged
-        delivery = producer.submit("orders", b"value")   # accepted: ask for its result() later, or flush()
+        metadata = producer.send("orders", b"value")     # waits for the acknowledgement
+        delivery = producer.submit("orders", b"value")   # only buffers; see flush()
 
-    Idempotent: a record is appended once, whatever was re-sent. Records of one partition stay in order.
+    The records of each partition stay in order. The producer is idempotent by default: its own retries never
+    append a record twice. Sending a record again yourself after an unknown outcome can duplicate it.
     """
 
     def __init__(self, thread: LoopThread, producer: AsyncProducer[K, V]) -> None:
@@ -114,14 +115,16 @@ class Producer(Surface, Generic[K, V]):
         timestamp_ms: Timestamp | None = None,
         expected_end: int | None = None,
     ) -> RecordMetadata:
-        """Send a record and return its place once it is acknowledged.
+        """Send a record, wait for its acknowledgement, and return its metadata.
 
-        A value of None is a tombstone. Without `partition` the key's murmur2 hash decides, as Kafka's
-        clients do; without a key, records go to one partition at a time. `timestamp_ms`: milliseconds since
-        1970, or a datetime. `expected_end`: append the record only if it gets this offset, so if nothing came
-        after what you have read of `partition`; else GuardFailed is raised. Raises InvalidRequest (unknown
-        topic, record too large), TypeError, DeliveryTimeout (says whether it may have been appended),
-        EncodingFailed.
+        `value`: None writes a tombstone.
+        `partition`: by default the key's murmur2 hash selects it, as in Kafka. Records without a key go to
+        one partition at a time.
+        `timestamp_ms`: milliseconds since the Unix epoch, or a datetime. The default is the current time.
+        `expected_end`: append the record only if it gets this offset in `partition`, or raise GuardFailed.
+        Raises InvalidRequest (such as UnknownTopic or RecordTooLarge), TypeError, BufferTimeout,
+        EncodingFailed, or DeliveryTimeout, whose `outcome_unknown` says whether the record may have been
+        appended.
         """
         return self._thread.run(
             self._producer.send(topic, value, key, headers, partition, timestamp_ms, expected_end)
@@ -137,11 +140,10 @@ class Producer(Surface, Generic[K, V]):
         timestamp_ms: Timestamp | None = None,
         on_delivery: OnDelivery | None = None,
     ) -> Delivery:
-        """Accept a record into the buffer, waiting for room there, and return its delivery.
+        """Buffer a record and return its Delivery. This waits for buffer space, not for the acknowledgement.
 
-        Await that (or ask for its result(), without asyncio) for the record's place. flush() and close()
-        raise the errors of deliveries that no caller has awaited. `on_delivery` is called with (error,
-        metadata): see client.producer().
+        If the delivery fails and nobody has requested its result, flush() or close() raises the error. The
+        arguments are those of send(); for `on_delivery`, see client.producer().
         """
         return self._thread.run(
             self._producer.submit(topic, value, key, headers, partition, timestamp_ms, on_delivery)
@@ -154,10 +156,10 @@ class Producer(Surface, Generic[K, V]):
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
     ) -> list[BatchMetadata]:
-        """Send plain values fast, in order, and return their positions once all are acknowledged.
+        """Send many values in order, and return the metadata of their batches once all are acknowledged.
 
-        Without `partition` each batch goes to one partition, the next batch to the next. For keys, headers
-        and times of their own, and for the active trace, use send_records().
+        This is the fastest way to send. Without `partition`, batches rotate through the partitions. Use
+        send_records() for keys, headers, individual timestamps or trace propagation.
         """
         return self._thread.run(self._producer.send_many(topic, values, partition, timestamp_ms))
 
@@ -170,20 +172,17 @@ class Producer(Surface, Generic[K, V]):
         *,
         accepted: list[BatchDelivery] | None = None,
     ) -> list[BatchDelivery]:
-        """Accept plain values into the buffer, waiting for room there, and return their deliveries.
+        """Buffer values as send_many() does, and return their deliveries without waiting for them.
 
-        Nothing is accepted unless all values are in order. `accepted`: a list that gets each delivery as soon
-        as its values are in the buffer; it shows the accepted ones if this call fails or is cancelled.
+        If any value is invalid, none is buffered. `accepted` is a list to which each delivery is appended as
+        soon as its values are buffered, so that you know them even if this call fails or is cancelled.
         """
         return self._thread.run(
             self._producer.submit_many(topic, values, partition, timestamp_ms, accepted=accepted)
         )
 
     def send_records(self, topic: str, records: Iterable[ProducerRecord[K, V]]) -> list[RecordMetadata]:
-        """Send records, each with its own key, headers, partition and time, in order.
-
-        Returns the position of each once all are acknowledged.
-        """
+        """Send ProducerRecord tuples in order, and return their metadata once all are acknowledged."""
         return self._thread.run(self._producer.send_records(topic, records))
 
     def submit_records(
@@ -193,40 +192,41 @@ class Producer(Surface, Generic[K, V]):
         *,
         accepted: list[Delivery] | None = None,
     ) -> list[Delivery]:
-        """Accept records into the buffer, waiting for room there, and return their deliveries.
+        """Buffer records as send_records() does, and return their deliveries without waiting for them.
 
-        Nothing is accepted unless all records are in order. `accepted`: as for submit_many().
+        If any record is invalid, none is buffered. For `accepted`, see submit_many().
         """
         return self._thread.run(self._producer.submit_records(topic, records, accepted=accepted))
 
     def flush(self, timeout_ms: int | None = None) -> None:
-        """Wait until everything accepted so far is acknowledged.
+        """Wait until all records buffered so far are acknowledged.
 
-        Raises DeliveryFailed if, since the last flush, a delivery failed that no caller awaited;
-        DeliveryTimeout if `timeout_ms` passes (records under way go on).
+        Raises DeliveryFailed if a delivery has failed since the last flush and nobody has requested its
+        result. Raises DeliveryTimeout after `timeout_ms`; the remaining records stay in flight.
         """
         self._thread.run(self._producer.flush(timeout_ms))
 
     def close(self) -> None:
-        """Flush, then stop. Raises as flush() does."""
+        """Flush and close the producer. Raises the errors of flush()."""
         self._thread.end(self._producer.close())
 
     @property
     def pending(self) -> int:
-        """Records that are accepted and neither acknowledged nor failed."""
+        """The number of records that are buffered or in flight."""
         return self._producer.pending
 
 
 class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbatch")):
-    """Reads records in the order of their offsets, partition by partition. Made by Client.consumer().
+    """Reads the records of each partition in offset order. Create it with Client.consumer().
 
         for record in consumer:
             ...
 
-    Use it with `with`, or close() it: it fetches ahead until then, or until no reference to it is left.
-    Several threads may read: each record goes to one of them, if all ask for records, or all for batches.
-    A group's consumer is for one thread: what another one has in hand would count as done.
-    See AsyncConsumer for the errors it raises.
+    It prefetches until its `with` block ends, it is closed, or it is garbage-collected. Several threads may
+    share it if all read records or all read batches; each record goes to one thread. Use a group's consumer
+    from one thread only, or it would commit records that another thread is still processing.
+
+    Methods such as pause() default to all assigned partitions. For the errors, see AsyncConsumer.
     """
 
     def __init__(self, thread: LoopThread, consumer: AsyncConsumer[K, V]) -> None:
@@ -273,35 +273,35 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
             return record
 
     def start(self) -> None:
-        """Find where to start, and begin to read. The first read does it if you do not."""
+        """Resolve the start offsets and begin fetching. The first read calls this if you do not."""
         self._thread.run(self._consumer.start())
 
     def subscribe(self, topics: TopicChoice | Iterable[TopicChoice]) -> None:
-        """Read these topics from now on, and no others; partitions that are read already go on.
+        """Replace the subscription with these topics. Partitions that remain keep their positions.
 
-        Raises UnknownTopic, and then nothing has changed.
+        Raises UnknownTopic and leaves the subscription unchanged if a topic does not exist.
         """
         self._thread.run(self._consumer.subscribe(topics))
 
     def close(self) -> None:
-        """Stop reading, and commit the records that are known to be processed.
+        """Stop reading. In a group, commit the records that are known to be processed.
 
         The last record of an abandoned loop is redelivered, and so is a batch that was not iterated to its
-        end. Prefer a `with` block: it knows whether the loop ended with an exception.
+        end. Prefer a `with` block, which can tell whether the loop ended with an exception.
         """
         self._handover.conclude(Ending.of_close())
         self._thread.end(self._consumer.close())
 
     def getone(self) -> Record[K, V]:
-        """Return the next record. Raises ClientClosed behind the last one, if there is an end."""
+        """Wait for the next record and return it. Raises ClientClosed once the consumer has reached `end`."""
         for record in iter(self.__next__, None):
             return record
         raise ClientClosed("the consumer has read up to its end")
 
     def getmany(self, timeout_ms: int | None = None, max_records: int = 500) -> list[Record[K, V]]:
-        """Return at most `max_records`, waiting up to `timeout_ms` for the first; [] if there is none.
+        """Return up to `max_records` records, or [] if none arrives within `timeout_ms`.
 
-        Without `timeout_ms` it waits up to 500 ms if nothing has been fetched yet; with 0 it never waits.
+        The default timeout is 500 ms. With 0, the call returns only records that are already fetched.
         """
         count = count_of(max_records)
         if not self._handover.records:
@@ -309,9 +309,9 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         return self._handover.at_most(count, for_user=True)
 
     def getbatch(self, timeout_ms: int | None = None) -> RecordBatch | None:
-        """Return the next batch of columns, or None at the end or if nothing came within `timeout_ms`.
+        """Return the next RecordBatch, or None at `end` or if none arrives within `timeout_ms`.
 
-        Its columns hold bytes: deserializers are for records.
+        Keys and values in a batch are bytes: deserializers are not applied.
         """
         while self._thread.call(self._consumer._hand_over, None, timeout_ms):
             if (batch := self._handover.take_batch()) is not None:
@@ -319,12 +319,12 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         return None
 
     def batches(self) -> Iterator[RecordBatch]:
-        """Iterate over batches of columns: the fast way to read, without an object per record."""
+        """Iterate over RecordBatch objects. This is the fastest way to read: it creates no Record objects."""
         while (batch := self.getbatch()) is not None:
             yield batch
 
     def assignment(self) -> list[TopicPartition]:
-        """Return the (topic, partition) pairs that are read."""
+        """Return the assigned (topic, partition) pairs."""
         return self._thread.run(self._consumer.assignment())
 
     def assign(
@@ -333,90 +333,86 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         *,
         places: Iterable[tuple[str, int]] | None = None,
     ) -> None:
-        """Read these (topic, partition) pairs from now on, and no others.
+        """Replace the assignment with these (topic, partition) pairs. Not available in a consumer group.
 
-        Partitions that are read already go on where they are; new ones begin at `start`. Raises UnknownTopic,
-        UnknownPartition, and then nothing has changed. Not for consumers of a group.
-
-        `places` is a deprecated name for `partitions`.
+        Partitions that remain keep their positions, and new ones begin at `start`. After UnknownTopic or
+        UnknownPartition, the assignment is unchanged. `places` is a deprecated name for `partitions`.
         """
         self._thread.run(self._consumer.assign(partitions, places=places))
 
     def position(self, topic: str, partition: int) -> int:
-        """Return the offset of the next record for the user.
+        """Return the offset of the next record that the consumer will return.
 
-        In reverse, when all is read, it is one less than the last offset (so -1 before offset 0).
+        When a reverse consumer has finished, this is the last offset it read minus one, which can be -1.
         """
         return self._thread.run(self._consumer.position(topic, partition))
 
     def highwater(self, topic: str, partition: int) -> int:
-        """Return the offset after the last readable record, as the replica last said; 0 before it did."""
+        """Return the high watermark that the replica last reported, or 0 before its first response."""
         return self._thread.run(self._consumer.highwater(topic, partition))
 
     def high_watermark(self, topic: str, partition: int) -> int:
-        """Return the same as highwater()."""
+        """Return the offset after the last readable record. This is an alias of highwater()."""
         return self._thread.run(self._consumer.high_watermark(topic, partition))
 
     @property
     def finished(self) -> bool:
-        """True when the user has every record up to the end; never if there is no end."""
+        """Whether every record before `end` has been returned. It is always False without an `end`."""
         return self._consumer.finished
 
     def seek(self, topic: str, partition: int, offset: Start) -> None:
-        """Go on at an offset, or at anything that `start` may be: "latest", -100, "-1h", a datetime.
+        """Move to an offset, or to any form of `start`, such as "latest", -100, "-1h" or a datetime.
 
-        In reverse, an offset is the next one read; with the others, the records before that place are read.
+        A reverse consumer reads a given offset next. With the other forms, it reads the records before that
+        position.
         """
         self._thread.run(self._consumer.seek(topic, partition, offset))
 
     def seek_to_beginning(self, *partitions: tuple[str, int]) -> None:
-        """Go on at the first readable record."""
+        """Move to the first readable record of each partition."""
         self._thread.run(self._consumer.seek_to_beginning(*partitions))
 
     def seek_to_end(self, *partitions: tuple[str, int]) -> None:
-        """Go on behind the last readable record."""
+        """Move to the offset after the last readable record of each partition."""
         self._thread.run(self._consumer.seek_to_end(*partitions))
 
     def pause(self, *partitions: tuple[str, int]) -> None:
-        """Give no records of these until resume(). The consumer holds none meanwhile."""
+        """Stop returning records of these partitions until resume(). None are buffered meanwhile."""
         self._thread.run(self._consumer.pause(*partitions))
 
     def resume(self, *partitions: tuple[str, int]) -> None:
-        """Go on with partitions that pause() has halted, at the next record."""
+        """Resume paused partitions at their next record."""
         self._thread.run(self._consumer.resume(*partitions))
 
     def paused(self) -> list[TopicPartition]:
-        """Return the partitions that pause() has halted."""
+        """Return the paused partitions."""
         return self._thread.run(self._consumer.paused())
 
     def commit(self, offsets: Offsets | None = None) -> None:
-        """Let the group go on behind all records that this consumer has given out, or at these offsets.
+        """Commit all records returned so far, or `offsets`, which maps partitions to the next offset to read.
 
-        Raises GroupFenced if another consumer has one of the partitions now.
+        Raises GroupFenced if one of the partitions has been reassigned to another consumer.
         """
         self._thread.run(self._consumer.commit(offsets))
 
     def committed(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int | None]:
-        """Return where the group goes on, in any partitions; None: it has not been there.
-
-        Without arguments: in those that this consumer has.
-        """
+        """Return the group's committed offset for each partition, assigned or not; None if it has none."""
         return self._thread.run(self._consumer.committed(*partitions))
 
     def beginning_offsets(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int]:
-        """Return the first readable offset of each."""
+        """Return the first readable offset of each partition."""
         return self._thread.run(self._consumer.beginning_offsets(*partitions))
 
     def end_offsets(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int]:
-        """Return the offset after the last readable record of each."""
+        """Return the offset after the last readable record of each partition."""
         return self._thread.run(self._consumer.end_offsets(*partitions))
 
     def offsets_for_times(
         self, times: Mapping[TopicPartition, Moment] | Mapping[tuple[str, int], Moment]
     ) -> dict[TopicPartition, int]:
-        """Return the first offset of each that was appended at or after its time, or its end.
+        """Return each partition's first offset appended at or after its time, or else its end offset.
 
-        A time is a datetime, milliseconds since 1970, or how long ago: a timedelta or "-1h30m".
+        A time is a datetime, milliseconds since the Unix epoch, or an age such as "-1h30m" or a timedelta.
         """
         return self._thread.run(self._consumer.offsets_for_times(times))
 
@@ -439,14 +435,15 @@ def _let_go(thread: LoopThread, consumer: AsyncConsumer[Any, Any] | AsyncQueue[A
 
 
 class Transaction(Surface, Generic[K, V]):
-    """Records for several partitions that become readable together. Made by Client.transaction().
+    """An atomic write to several partitions. Create it with Client.transaction().
 
         with client.transaction() as tx:
             tx.send("orders", b"...", key=b"17")
             tx.send("invoices", b"...", key=b"17")
         print(tx.result.records)
 
-    See AsyncTransaction.
+    Leaving the block commits the transaction exactly once; an exception in the block sends nothing. On every
+    node, the records become readable together.
     """
 
     def __init__(self, thread: LoopThread, transaction: AsyncTransaction[K, V]) -> None:
@@ -474,71 +471,76 @@ class Transaction(Surface, Generic[K, V]):
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
     ) -> None:
-        """Add a record; the arguments are those of a producer's send().
+        """Add a record to the transaction. The arguments are those of a producer's send().
 
-        Raises TransactionTooLarge, WrongType, InvalidRequest.
+        Raises TransactionTooLarge, WrongType or InvalidRequest.
         """
         self._transaction.send(topic, value, key, headers, partition, timestamp_ms)
 
     def expect_end(self, topic: str, partition: int, offset: int) -> None:
-        """Apply the transaction only if the partition's next record would get this offset.
+        """Commit only if the partition's end offset is still `offset`.
 
-        So nothing was appended there since you have read up to it. Else leaving the block raises GuardFailed.
+        If a record has been appended since, leaving the block raises GuardFailed.
         """
         self._transaction.expect_end(topic, partition, offset)
 
     def expect_unchanged(self, topic: str, partition: int, key: K, offset: int) -> None:
-        """Apply the transaction only if no record of the partition at `offset` or later has this key.
+        """Commit only if no record at or after `offset` in the partition has this key.
 
-        `offset`: up to where you have read. Leaving the block raises GuardFailed if the key was written, or
-        if the nodes cannot tell: they remember only recent keys, and only of topics with `key_guards`.
+        Pass the offset up to which you have read. Leaving the block raises GuardFailed if the key was
+        written, or if the nodes cannot tell: they track only recent keys, and only in topics with
+        `key_guards`.
         """
         self._transaction.expect_unchanged(topic, partition, key, offset)
 
     def expect_topic(self, topic: str, topic_id: int) -> None:
-        """Apply the transaction only if the topic still has this id: no later one has its name."""
+        """Commit only if the topic still has this id, that is, it has not been deleted and recreated."""
         self._transaction.expect_topic(topic, topic_id)
 
     def commit(self, consumer: Consumer[Any, Any]) -> None:
-        """Commit everything that a group's consumer has given out, together with the records.
+        """Include a group consumer's offsets in the transaction, for exactly-once processing.
 
-        Call it first in the block. Then each record that you read has its results once: if the transaction is
-        not applied, also because of an exception in the block, the consumer gives them out again. GroupFenced
-        says that another one has a partition by now. Make the consumer with commit="manual".
+        Create the consumer with commit="manual", and call this first in the block. It covers all records that
+        the consumer has returned. If the transaction fails or the block raises, the consumer redelivers them.
+        Leaving the block raises GroupFenced if one of the partitions has been reassigned.
         """
         self._transaction.commit(consumer._consumer)
 
     def ack(self, job: Job[Any, Any]) -> None:
-        """Acknowledge a job of a queue together with the records: each job has its results once.
+        """Acknowledge a queue's job as part of the transaction, so that its results are written exactly once.
 
-        Leaving the block raises AlreadyDone if another consumer has done it meanwhile, and GroupFenced if the
-        queue was moved; then nothing was written.
+        Leaving the block writes nothing and raises AlreadyDone if another worker has completed the job, or
+        GroupFenced if the queue's offsets were reset.
         """
         self._transaction.ack(job._job)
 
     @property
     def result(self) -> TransactionResult:
-        """The places of the records, in the order in which they were sent, once the block has ended."""
+        """The metadata of the records, in send order. Raises InvalidRequest before a successful commit."""
         return self._transaction.result
 
     def outcome(self) -> bool:
-        """Return whether the transaction was applied, after OutcomeUnknown too.
+        """Return whether the transaction was committed. Use this to resolve an OutcomeUnknown.
 
-        If it was not applied by now it never will be. Raises Unavailable while no leader answers, and
-        OutcomeUnknown if the cluster has forgotten it: 10,000 other producers came since.
+        False is final: the transaction cannot commit later. Raises Unavailable while no leader responds, and
+        OutcomeUnknown if the cluster has forgotten the transaction because 10,000 other producers followed.
         """
         return self._thread.run(self._transaction.outcome())
 
 
 class Processor(Surface, Generic[K, V]):
-    """Reads records of a group in batches, and writes others. Made by Client.processor().
+    """An exactly-once consume-transform-produce loop. Create it with Client.processor().
 
         with client.processor("orders", group="billing") as processor:
             for batch in processor:
                 for record in batch:
                     batch.send("invoices", make(record), key=record.key)
 
-    See AsyncProcessor.
+    Requesting the next batch commits the previous batch's results and offsets in one transaction. If that
+    fails, or the partitions have been reassigned, nothing is written and the records are redelivered.
+
+    If you leave the loop early, the last batch is committed only if it was iterated to its end and the `with`
+    block ends without an exception.
     """
 
     def __init__(self, thread: LoopThread, processor: AsyncProcessor[K, V]) -> None:
@@ -574,26 +576,31 @@ class Processor(Surface, Generic[K, V]):
         return batch
 
     def next_batch(self) -> ProcessorBatch[K, V] | None:
-        """Write the results of the last batch, and return the next one; None: nothing came for `idle_ms`.
+        """Commit the previous batch and return the next one, or None if no record arrived within `idle_ms`.
 
-        If the results cannot be written, the records of that batch come again, after a pause.
+        If the commit fails, the previous batch's records are redelivered after a backoff.
         """
         self._batch = batch = self._thread.run(self._processor._after(self._batch))
         return batch
 
     def drop(self) -> None:
-        """Write nothing of the last batch: its records come again."""
+        """Discard the results of the current batch, so that its records are redelivered."""
         self._thread.call_soon(self._processor.drop)
 
 
 class Outbox(Surface, Generic[K, V]):
-    """Sends rows in the order of their marks, and remembers in the log how far it came.
+    """Relays the rows of an outbox table in order, exactly once. Create it with Client.outbox().
 
         with client.outbox("orders-relay") as outbox:
             for row in rows_after(outbox.mark):
-                outbox.submit("orders", row.value, key=row.key, mark=row.number)
+                outbox.send("orders", row.value, key=row.key, mark=row.number)
 
-    Made by Client.outbox(). See AsyncOutbox.
+    Each row has a mark: an increasing number that the cluster stores atomically with the row, under the
+    outbox's name. A relay that crashes at any point resumes after `mark` without duplicates. Opening the same
+    name again fences the earlier process, which then raises ProducerFenced.
+
+    Marks must increase in the order in which rows become visible. A database sequence does not guarantee
+    that.
     """
 
     def __init__(self, thread: LoopThread, outbox: AsyncOutbox[K, V]) -> None:
@@ -614,7 +621,7 @@ class Outbox(Surface, Generic[K, V]):
 
     @property
     def mark(self) -> int:
-        """The highest mark in the log: go on with the row after it. 0: none was sent."""
+        """The highest committed mark, or 0 if there is none. Resume with the row after it."""
         return self._outbox.mark
 
     def send(
@@ -628,10 +635,10 @@ class Outbox(Surface, Generic[K, V]):
         *,
         mark: int,
     ) -> RecordMetadata:
-        """Send a row and return its place once it is in the log. Other arguments: see a producer's send().
+        """Send a row and return its metadata once it is committed. Other arguments are as in a producer.
 
-        Raises AlreadyDone if `mark` is not above that of every row before, ProducerFenced if another process
-        has opened the name. After any other error of a row no later one is sent: open the outbox again.
+        Raises AlreadyDone if `mark` is not higher than all earlier marks, and ProducerFenced if another
+        process has opened the name. After any other delivery error, no later row is sent: reopen the outbox.
         """
         return self._thread.run(
             self._outbox.send(topic, value, key, headers, partition, timestamp_ms, mark=mark)
@@ -648,46 +655,45 @@ class Outbox(Surface, Generic[K, V]):
         *,
         mark: int,
     ) -> None:
-        """Accept a row, waiting for room. Up to 4,096 go together; flush() waits for all.
+        """Buffer a row without waiting for its commit, which flush() does. Raises as send() does.
 
-        Raises as send() does.
+        Up to 4,096 rows are committed together. This call waits while the buffer is full.
         """
         self._thread.run(self._outbox.submit(topic, value, key, headers, partition, timestamp_ms, mark=mark))
 
     def flush(self) -> None:
-        """Wait until all accepted rows are in the log. Raises why one is not: no later one is then."""
+        """Wait until all buffered rows are committed. If one fails, raise its error and send no later row."""
         self._thread.run(self._outbox.flush())
 
 
 class Job(Surface, Generic[K, V]):
-    """A record of a queue that this consumer has in hand, and no other one. Made by Queue.
+    """A record that Queue has delivered to this worker alone. Settle it with one of these calls:
 
-        job.ack()             # done
-        job.nack(delay="1m")  # again, here or elsewhere, a minute from now
-        job.term("no such customer")   # never again
+        job.ack()                     # done
+        job.nack(delay="1m")          # retry in a minute, on any worker
+        job.term("no such customer")  # do not retry
 
-    See AsyncJob.
+    A job that is not settled within the handler timeout is redelivered.
     """
 
     def __init__(self, thread: LoopThread, job: AsyncJob[K, V], queue: object = None) -> None:
-        """`queue`: it is closed when no one holds it or a job of it."""
         self._thread = thread
-        self._queue = queue
+        self._queue = queue  # keeps it from being collected, and so closed, while the job is in use
         self._job = job
         self.record = job.record
-        self.attempt = job.attempt  #: 1 for the first one
+        self.attempt = job.attempt  #: The number of this delivery attempt, from 1.
 
     def __repr__(self) -> str:
         return repr(self._job).replace(AsyncJob.__name__, type(self).__name__, 1)
 
     @property
     def id(self) -> str:
-        """The same for all attempts at this job, and no other job's: for a file's name, or a database."""
+        """A unique id that is the same in every attempt, for use as an idempotency key or a file name."""
         return self._job.id
 
     @property
     def topic(self) -> str:
-        """The topic that it was sent to. A delayed job has its partition and offset in another one."""
+        """The topic that the job was sent to. A delayed job's partition and offset refer to another topic."""
         return self._job.topic
 
     @property
@@ -707,47 +713,50 @@ class Job(Surface, Generic[K, V]):
 
     @property
     def is_settled(self) -> bool:
-        """True once ack(), nack() or term() was called."""
+        """Whether the job has been acknowledged, rejected or terminated."""
         return self._job.is_settled
 
     def ack(self) -> bool:
-        """Say that the job is done; return once that is committed: it does not come again.
+        """Acknowledge the job and wait for the commit, after which it is not redelivered.
 
-        False: it does not count, because of a `group seek`, or its topic was deleted or denied meanwhile.
-        Raises OutcomeUnknown if no leader answers: it may come again.
+        Returns False if the acknowledgement had no effect, because the group's offsets were reset, the topic
+        was deleted, or access to it was revoked. Raises OutcomeUnknown if no leader responds; the job may
+        then be redelivered.
         """
         return self._thread.run(self._job.ack())
 
     def ack_nowait(self) -> None:
-        """Say that the job is done, and wait for nothing: if no leader hears it, the job comes again."""
+        """Acknowledge the job without waiting. If that does not reach a leader, the job is redelivered."""
         self._thread.call_soon(self._job.ack_nowait)
 
     def nack(self, delay: str | dt.timedelta | None = None, reason: str = "") -> bool:
-        """Say that this attempt has failed. The next one comes after `delay`: "90s", or a timedelta.
+        """Reject this attempt, and retry the job after `delay` ("90s" or a timedelta). Returns as ack() does.
 
-        Without `delay` it rises with the attempts, from a second to 10 minutes. After the last attempt the
-        record goes to the queue's topic of dead letters, if it has one; else it is tried on.
+        The default delay grows with each attempt, from 1 second to 10 minutes. After the last attempt, the
+        job moves to the dead-letter topic; if the queue has none, retries continue.
         """
         return self._thread.run(self._job.nack(delay, reason))
 
     def term(self, reason: str = "") -> bool:
-        """Say that no attempt can work: the record goes to the dead letters, or is given up."""
+        """Reject the job permanently. It moves to the dead-letter topic, or is dropped if there is none."""
         return self._thread.run(self._job.term(reason))
 
     def extend(self) -> None:
-        """Begin the job's time again: a handler has 10 minutes, unless the queue's settings differ."""
+        """Restart the job's handler timeout, which is 10 minutes unless the queue's settings change it."""
         self._thread.run(self._job.extend())
 
 
 class Queue(Surface, Generic[K, V]):
-    """Shares the records of topics with all consumers of its group, one by one. Made by Client.queue().
+    """A work queue: each record is a job for one worker of the group. Create it with Client.queue().
 
-        with client.queue("jobs", group="mail") as queue:
+        with client.queue("jobs", group="mail", concurrency=10) as queue:
             for job in queue:
                 send_mail(job.value)
                 job.ack()
 
-    See AsyncQueue.
+    Delivery is at-least-once and unordered. An unacknowledged job is redelivered if its worker rejects it,
+    leaves the group or exceeds the handler timeout (10 minutes by default), or if an exception ends the
+    block.
     """
 
     def __init__(self, thread: LoopThread, queue: AsyncQueue[K, V]) -> None:
@@ -783,17 +792,17 @@ class Queue(Surface, Generic[K, V]):
         return job
 
     def next_job(self) -> Job[K, V] | None:
-        """Return the next job; None: nothing came for `idle_ms`, and the leader has nothing."""
+        """Wait for the next job. Return None if none arrived within `idle_ms` and the leader has none."""
         job = self._thread.run(self._queue.next_job())
         return None if job is None else Job(self._thread, job, self)
 
     def run(self, handler: Callable[[Job[K, V]], Any]) -> None:
-        """Call `handler(job)` for each job, `concurrency` at a time, until close(), or until it is idle.
+        """Call `handler(job)` for each job, `concurrency` at a time, until close() or the idle timeout.
 
-        A job is acknowledged when its handler returns, and has failed if it raises, unless the handler has
-        said something else. What it awaits runs on the event loop; a plain function runs in a thread.
-        At the handler timeout a coroutine is cancelled, and a thread is left running. If a handler calls
-        sys.exit(), its job fails, the queue is closed, and this call raises the SystemExit.
+        Unless the handler settles the job itself, returning acknowledges it and raising rejects it.
+        Coroutines run on the event loop, and plain functions in threads. At the handler timeout, a coroutine
+        is cancelled, but a thread is left running. If a handler calls sys.exit(), its job fails, the queue is
+        closed, and this call raises the SystemExit.
         """
         function("handler", handler)
         ending = self._thread.run(self._queue._run(lambda job: handler(Job(self._thread, job, self))))
@@ -809,32 +818,36 @@ class Queue(Surface, Generic[K, V]):
         at: dt.datetime | None = None,
         expires: str | dt.timedelta | None = None,
     ) -> RecordMetadata:
-        """Send a job to the queue's topic; with a delay, to this queue alone. Return once it is acknowledged.
+        """Enqueue a job, and wait until the cluster has acknowledged the write. Key and value are bytes.
 
-        `delay`: "10m", a timedelta, up to a year; or `at` a time, by this machine's clock. It is given out up
-        to two seconds later. `expires`: after so long no consumer gets it any more. Value and key are bytes.
-        Use it without `with` to send only.
+        An immediate job is written to the queue's topic; a delayed job is visible only to this queue. To send
+        without consuming, do not enter the queue's `with` block.
+
+        `delay`, `at`: deliver the job after a duration ("10m" or a timedelta, at most a year), or at a time
+        by this machine's clock. Delivery can be up to 2 s late.
+        `expires`: a duration after which the job is no longer delivered.
         """
         return self._thread.run(self._queue.send(value, key, headers, delay, at, expires))
 
     def close(self) -> None:
-        """Wait until the handlers of run() have ended and all outcomes are committed, and leave.
+        """Wait for the handlers of run(), commit all outcomes, and leave the group.
 
-        Others get what is not settled at once. A handler may call it too: run() ends after that job.
-        A loop over the queue ends. Inside a `with` block, jobs that the program has taken stay its own until
-        the block ends, so that it can still acknowledge them.
+        Unsettled jobs are redelivered to other workers immediately, and a loop over the queue ends. Inside a
+        `with` block, jobs that you have already received stay yours until the block ends, so you can still
+        acknowledge them. A handler may call close(); run() then returns after that job.
         """
         self._thread.end(self._queue.close())
 
 
 class Table(Surface, Generic[K, V]):
-    """The newest value of each key of a topic, kept in this program. Made by Client.table().
+    """A local view of the newest value of each key in a topic. Create it with Client.table().
 
         with client.table("users") as users:
             users.put(b"ada", b"espresso")
             print(users.get(b"ada"))
 
-    See AsyncTable.
+    Entering the block loads the table, which then follows all writes to the topic. By default, reads send no
+    request. Records without a key are ignored, and a tombstone deletes its key.
     """
 
     def __init__(self, thread: LoopThread, table: AsyncTable[K, V]) -> None:
@@ -854,52 +867,52 @@ class Table(Surface, Generic[K, V]):
         self._thread.end(self._table.close())
 
     def close(self) -> None:
-        """Follow the topic no more."""
+        """Stop following the topic and close the store."""
         self._thread.end(self._table.close())
 
     def get(self, key: K, *, consistency: Consistency = "committed") -> V | None:
-        """Return a key's value; None: there is none.
+        """Return the value of a key, or None if it has none.
 
-        `consistency`: "committed" returns what has arrived here, without a request; "session" has this
-        client's own writes, "linearizable" all that was acknowledged before this call.
+        `consistency`: "committed" reads the local copy without a request; "session" first waits for this
+        client's own writes; "linearizable" first waits for every write acknowledged before the call.
         """
         return self._thread.run(self._table.get(key, consistency=consistency))
 
     def entry(self, key: K, *, consistency: Consistency = "committed") -> TableEntry[V] | None:
-        """Return a key's value and where it comes from, for put(); None: there is none. Others: see get()."""
+        """Like get(), but return a TableEntry, which put() accepts as `if_unchanged`."""
         return self._thread.run(self._table.entry(key, consistency=consistency))
 
     def items(self) -> list[tuple[K, V]]:
-        """Return all keys with their values."""
+        """Return all (key, value) pairs."""
         return self._thread.run(self._table.items())
 
     def count(self) -> int:
-        """Return how many keys there are."""
+        """Return the number of keys."""
         return self._thread.run(self._table.count())
 
     def changes(self) -> Iterator[Record[K, V]]:
-        """Iterate over the records from now on. The table has each of them when you get it."""
+        """Iterate over new records from now on. Each is applied to the table before you receive it."""
         return _stepped(self._thread, self._table.changes())
 
     def put(
         self, key: K, value: V | None, *, if_unchanged: TableEntry[V] | Literal[False] | None = False
     ) -> RecordMetadata:
-        """Write a value; return when it is acknowledged, and in this table. A value of None deletes the key.
+        """Write a value, and wait until it is acknowledged and visible in this table. None deletes the key.
 
-        `if_unchanged`: what entry() has returned for this key, None included. If the key has another entry by
-        now, nothing is written, and GuardFailed is raised. False: whatever is there.
+        `if_unchanged` makes the write a compare-and-set: pass the result of entry(), even if it is None. If
+        the key has changed since, nothing is written and GuardFailed is raised. False writes unconditionally.
         """
         return self._thread.run(self._table.put(key, value, if_unchanged=if_unchanged))
 
     def delete(self, key: K) -> RecordMetadata:
-        """Delete a key, also one that is not there."""
+        """Write a tombstone for a key, whether or not the key exists."""
         return self._thread.run(self._table.delete(key))
 
     def update(self, key: K, change: Callable[[V | None], Any]) -> V | None:
-        """Replace a value by `change(value)`, and return that. No other change to the key is lost.
+        """Atomically replace a key's value with `change(value)`, and return the new value.
 
-        None stands for no value, before and after. `change` may be a coroutine function, and is called
-        again if the key has changed meanwhile.
+        None stands for a missing key, as argument and as result. `change` may be a coroutine function, and is
+        called again if another writer changes the key first.
         """
         function("change", change)
         return self._thread.run(self._table.update(key, lambda value: asyncio.to_thread(change, value)))
@@ -922,7 +935,7 @@ def _connect(thread: LoopThread, client: AsyncClient) -> None:
 
 
 class Client(Surface):
-    """A cluster, seen from a program without asyncio.
+    """A blocking client of one cluster. Its methods may be called from any thread.
 
         with Client("host1:9650,host2:9650") as client:
             client.create_topic("orders", partitions=3)
@@ -931,7 +944,7 @@ class Client(Surface):
             for record in client.consumer("orders", end="latest"):
                 print(record.value)
 
-    The arguments are those of AsyncClient. Methods may be called from any thread.
+    Methods with a `consistency` argument accept the same levels as consumer().
     """
 
     def __repr__(self) -> str:
@@ -960,9 +973,20 @@ class Client(Surface):
         cluster: str | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> None:
-        """`config`: options by name, dotted or not, also Kafka's if they mean the same.
+        """Create a client. It connects when its `with` block is entered, or in connect().
 
-        Raises UnknownOption with the nearest valid name.
+        `bootstrap_servers`: "host:port" addresses, as a list or separated by commas. One reachable node is
+        enough; the client discovers the others.
+        `client_id`: a name for this client, of at most 200 printable characters.
+        `route`: "leader" sends writes directly to the leader if it is reachable; "any" lets the nodes forward
+        them.
+        `connect_timeout_ms`, `request_timeout_ms`, `attempt_timeout_ms`: the time limits for connect(), for
+        one call including its retries, and for one node's response.
+        `tls`: the certificates or credentials; None uses plaintext.
+        `require_leader`: if False, connect() accepts a node that knows no leader and can only serve reads.
+        `cluster`: the expected cluster name; None accepts that of the first node that responds.
+        `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
+        Raises UnknownOption, which suggests the closest valid name.
         """
         self._client = AsyncClient(
             bootstrap_servers,
@@ -979,16 +1003,16 @@ class Client(Surface):
         self._thread = LoopThread.shared()
 
     def connect(self) -> None:
-        """Reach a node that knows the leader; with require_leader=False, any node.
+        """Connect to a node that knows the leader, or to any node if `require_leader` is False.
 
-        All endpoints are asked at the same time. Raises within `connect_timeout_ms`, with every endpoint and
-        its failure: NoLeader if nodes answer and none leads, Unsupported or Unauthenticated if all say so,
-        else ConnectionFailed.
+        All bootstrap servers are tried in parallel for up to `connect_timeout_ms`. Raises NoLeader if nodes
+        respond but know no leader, Unsupported or Unauthenticated if every node reports that, and otherwise
+        ConnectionFailed. The error lists each address and its failure.
         """
         _connect(self._thread, self._client)
 
     def close(self) -> None:
-        """Flush and close the producers and consumers, then the connections. Raises as flush() does."""
+        """Flush and close all producers and consumers, then disconnect. Raises the errors of flush()."""
         self._client._conclude_consumers()
         self._thread.end(self._client.close())
 
@@ -1009,21 +1033,23 @@ class Client(Surface):
         value_serializer: Callable[[V], bytes] | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Producer[K, V]:
-        """Return a producer: see Producer.
+        """Create a new Producer.
 
-        `delivery_timeout_ms`: from the call to the acknowledgement, waiting for room and retries included.
-        `max_batch_size`, `linger_ms`: how many bytes of a partition may gather, and how long a record may
-        wait for others if nothing is under way; by default it leaves at once.
-        `exit_flush_ms`: how long a program that ends without close() waits for records under way.
-        `buffer_memory`: bytes of unacknowledged records; more have to wait.
+        `delivery_timeout_ms`: the time limit from a send to its acknowledgement, including retries and the
+        wait for buffer space.
+        `max_batch_size`, `max_record_size`: the maximum bytes in one partition's batch, and in one record.
+        `buffer_memory`: the maximum bytes of unacknowledged records. Further sends wait (backpressure).
         `compression_type`: None, "lz4" or "zstd".
-        `partitioner`: given the key as bytes (or None) and how many partitions there are, returns one; by
-        default Kafka's murmur2 hash of the key decides.
-        `on_delivery`: called for each record with (None, its RecordMetadata), or with the error and metadata
-        whose offset is -1; on the client's event loop, so it must not block. flush() raises nevertheless.
-        `key_serializer`, `value_serializer`: turn values into bytes; not called with None.
-        `config`: options by name, dotted or not, also Kafka's if they mean the same.
-        Raises UnknownOption, with the nearest valid name.
+        `enable_idempotence`: whether the cluster deduplicates the producer's own retries.
+        `linger_ms`: how long a record may wait for others while no batch is in flight.
+        `exit_flush_ms`: how long a process that exits without close() waits for records in flight.
+        `partitioner`: takes the key (bytes or None) and the partition count, and returns a partition. The
+        default is Kafka's murmur2 hash of the key.
+        `on_delivery`: called for each record with (None, RecordMetadata), or with the error and metadata
+        whose offset is -1. It runs on the event loop and must not block. flush() still raises for failures.
+        `key_serializer`, `value_serializer`: convert a key or value to bytes. They are not called for None.
+        `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
+        Raises UnknownOption, which suggests the closest valid name.
         """
         return Producer(
             self._thread,
@@ -1071,37 +1097,42 @@ class Client(Surface):
         offsets: OffsetStore | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Consumer[K, V]:
-        """Return a consumer: see Consumer.
+        """Create a new Consumer of `topics`. Without topics, call its assign() or subscribe().
 
-        `topics`: all their partitions, or `partitions`; none: call assign().
-        `start`: "earliest", "latest", an offset, -N for the last N of each partition, a datetime (or the
-        same as ISO 8601), or how long ago: a timedelta, "-1h30m".
-        `end`: the same, settled when it starts; the record there is not read any more. None follows.
-        `reverse`: the newest first, each partition for itself, from `end` back to `start`.
-        `strict`: raise DeletesMissed if records of a compacted topic were read whose deletion is gone.
-        `from_node`: "any", "leader", "nearest" by round trip as a stream starts; or a node's id or address.
-        `consistency`: "session" sees this client's own writes on every replica, "committed" whatever the
-        replica has, "linearizable" every record acknowledged before reading began (a majority
-        confirms it when a stream starts, not for each record).
-        `after`: the metadata or the token of a write that must be seen; the token also as text.
-        `key_deserializer`, `value_deserializer`: turn bytes into the record's key and value, except null.
+        `partitions`: the partition numbers to read; None reads all.
+        `start`: "earliest", "latest", an offset, -N for the last N records of each partition, a datetime or
+        its ISO 8601 form, or an age such as "-1h30m" or a timedelta.
+        `end`: where to stop, exclusive, in the same forms. It is resolved when the consumer starts. None
+        follows the topic indefinitely.
+        `from_node`: the replica to read: "any", "leader", a node's id or address, or "nearest", which
+        measures round trips when a stream starts.
+        `consistency`: "session" reads this client's own writes on any replica; "committed" reads whatever the
+        replica has; "linearizable" reads every record acknowledged before reading began. A majority confirms
+        the latter once per stream, not per record.
+        `after`: a write that must be visible: its metadata, its token or the token's text form.
+        `max_buffered_bytes`, `max_fetch_bytes`: the size of the prefetch buffer, and of one fetch.
+        `reverse`: read each partition from `end` back to `start`, newest record first.
+        `strict`: raise DeletesMissed if compaction may have removed a tombstone before it was read.
+        `key_deserializer`, `value_deserializer`: convert bytes to a key or value. They are not called for
+        None.
+        `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
 
-        `group`: share the topics' partitions with all consumers of this name, each partition for one of them.
-        The cluster keeps how far the group is; `start` is where a new group begins. A topic may be a
-        pattern, such as "orders.*", or a regular expression, as re.compile("orders-[a-z]+"), for the whole
-        name. Both stand for topics that come later, too.
-        `commit`: "after" counts a record when you ask for the next one, "manual" when you call commit(),
-        "before" when you get it: after a crash some are left out, and none comes twice.
-        `commit_interval_ms`: how often "after" tells the cluster.
-        `session_timeout_ms`: a consumer that is silent for so long loses its partitions.
-        `instance_id`: a process that is started again under it keeps its partitions.
-        `on_assigned`, `on_revoked`, `on_lost`: called with partitions before their first record; when they
-        are to be given back, which waits for the function; when another consumer may have them already.
-        `on_gap`: a plain function of a partition, the first offset that retention took before the group had
-        read it, and the first that is there. Without it the client's log has a warning.
-        `offsets`: where the group is in a database of yours: see SqlOffsets.
-        `config`: options by name, dotted or not, also Kafka's if they mean the same.
-        Raises UnknownOption, with the nearest valid name.
+        With `group`, the consumer joins that consumer group, which assigns each partition to one member and
+        stores the committed offsets. `start` then applies only to a new group. A topic may be a pattern such
+        as "orders.*", or a compiled regular expression for the whole name; both also match future topics.
+
+        `commit`: "after" marks a record as processed when you request the next one (at-least-once); "manual"
+        when you call commit(); "before" when you receive it (at-most-once).
+        `commit_interval_ms`: how often "after" commits to the cluster.
+        `session_timeout_ms`: a consumer that sends no heartbeat for this long loses its partitions.
+        `instance_id`: static membership. A process that restarts with the same id keeps its partitions.
+        `on_assigned`: called with newly assigned partitions, before their first record.
+        `on_revoked`: called before partitions are released. The rebalance waits for it.
+        `on_lost`: called with partitions that another consumer may already own.
+        `on_gap`: a plain function, called when retention has deleted records that the group had not read. It
+        takes the partition, the first missing offset and the first available one. The default logs a warning.
+        `offsets`: stores the group's offsets in your own database; see SqlOffsets.
+        Raises UnknownOption, which suggests the closest valid name.
         """
         on_assigned, on_revoked, on_lost = map(_in_thread, (on_assigned, on_revoked, on_lost))
         return Consumer(
@@ -1148,10 +1179,10 @@ class Client(Surface):
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
     ) -> Processor[K, V]:
-        """Return a processor: see Processor. Other arguments: see consumer() and producer().
+        """Create a new Processor. Other arguments are those of consumer() and producer().
 
-        `idle_ms`: end when no record has come for so long, but not during an outage; None: never.
-        `max_records`: in one step.
+        `idle_ms`: stop when no record has arrived for this long, except during an outage. None never stops.
+        `max_records`: the maximum number of records in one batch.
         """
         return Processor(
             self._thread,
@@ -1183,16 +1214,18 @@ class Client(Surface):
         session_timeout_ms: int = 30_000,
         idle_ms: int | None = None,
     ) -> None:
-        """Call `handler(record, results)` for each record of a group, until it is cancelled.
+        """Call `handler(record, results)` for each record of a consumer group, until cancelled.
 
-        `results.send()` writes records together with the offsets, so each record has its results once,
-        whatever dies; a failed attempt writes nothing. A plain function runs in a thread. What a handler does
-        elsewhere may be done again. Finished records are committed every second, before a rebalance, and when
-        the call ends.
-        `concurrency`: so many handlers at a time; records with the same key stay in order.
-        `attempts`: at a record whose handler raises; then it goes to the topic `dead_letters`, or without one
-        the error ends the call. So does a record whose results the cluster refuses.
-        `idle_ms`: end when no record has come for so long, but not during an outage. Others: see consumer().
+        Records sent with `results.send()` are committed atomically with the input offsets, so results are
+        exactly-once and a failed attempt writes nothing. Other side effects of the handler may be repeated. A
+        plain function runs in a thread. Finished records are committed every second, before a rebalance, and
+        when the call ends. Other arguments are those of consumer().
+
+        `concurrency`: the number of handlers that run at once. Records with the same key stay in order.
+        `attempts`: how often a record is tried if its handler raises.
+        `dead_letters`: the topic for records whose last attempt failed or whose results the cluster rejected.
+        Without it, this call raises the error.
+        `idle_ms`: return when no record has arrived for this long, except during an outage.
         """
         self._thread.run_to_end(
             self._client.process(
@@ -1222,12 +1255,13 @@ class Client(Surface):
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
     ) -> Queue[K, V]:
-        """Return a queue: see Queue. Others: see consumer().
+        """Create a new Queue. Other arguments are those of consumer().
 
-        `concurrency`: how many jobs you work on at the same time.
-        `max_attempts`, `dead_letters`: after so many failures (5) a record goes to that topic; without one
-        it is tried on. A value that the group has already stays, with a warning: see configure_group().
-        `idle_ms`: end when no job has come for so long, and the leader has none; None: never.
+        `concurrency`: the number of jobs that this worker processes at once.
+        `max_attempts`, `dead_letters`: a job that has failed this often (5 by default) moves to this
+        dead-letter topic. Without the topic, it is retried indefinitely. If the group already has another
+        value, that value is kept and a warning is logged; change it with configure_group().
+        `idle_ms`: stop when no job has arrived for this long and the leader has none. None never stops.
         """
         return Queue(
             self._thread,
@@ -1246,9 +1280,10 @@ class Client(Surface):
         )
 
     def redrive_group(self, name: str) -> int:
-        """Give a queue its dead letters again, each once, as new jobs; return how many.
+        """Requeue each of a queue's dead letters exactly once, as a new job, and return their number.
 
-        Other readers of the topic get nothing. Letters that come meanwhile stay. Raises UnknownGroup.
+        Other consumers of the original topic do not see these jobs. Dead letters that arrive during the call
+        are not requeued. Raises UnknownGroup.
         """
         return self._thread.run(self._client.redrive_group(name))
 
@@ -1262,7 +1297,10 @@ class Client(Surface):
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
     ) -> Table[K, V]:
-        """Return a table: see Table. `store`: a file to keep it in. Others: see producer()."""
+        """Create a new Table. For the serializers and deserializers, see producer() and consumer().
+
+        `store`: a file that persists the table across restarts. None keeps the table in memory.
+        """
         return Table(
             self._thread,
             self._client.table(
@@ -1284,9 +1322,9 @@ class Client(Surface):
         key_serializer: Callable[[K], bytes] | None = None,
         value_serializer: Callable[[V], bytes] | None = None,
     ) -> Transaction[K, V]:
-        """Return a transaction: see Transaction. It holds up to 12 MiB of records.
+        """Create a new Transaction of up to 12 MiB. Other arguments are those of producer().
 
-        `timeout_ms`: for its end; None: the client's `request_timeout_ms`. Others: see producer().
+        `timeout_ms`: the time limit for the commit; None uses the client's `request_timeout_ms`.
         """
         return Transaction(
             self._thread,
@@ -1309,9 +1347,9 @@ class Client(Surface):
         key_serializer: Callable[[K], bytes] | None = None,
         value_serializer: Callable[[V], bytes] | None = None,
     ) -> Outbox[K, V]:
-        """Return an outbox: see Outbox.
+        """Create a new Outbox. Other arguments are those of producer().
 
-        `name`: 1 to 249 bytes; the cluster keeps it, with its mark. Others: see producer().
+        `name`: identifies the outbox across restarts, in 1 to 249 bytes. The cluster stores it with its mark.
         """
         return Outbox(
             self._thread,
@@ -1342,21 +1380,24 @@ class Client(Surface):
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
-        """Create a topic. Raises TopicExists, InvalidName.
+        """Create a topic. Without retention limits, its records are retained indefinitely.
 
-        Without limits, records are kept for ever. `retention`: so long at least, a timedelta or "7d"; or
-        `retention_ms`. `retention_bytes`, `retention_records`: so much of the newest in each partition, as it
-        is stored. `max_record_bytes`: the most that a record may have in key, value and headers; it cannot
-        raise the nodes' `limits.record_bytes`. A size is a number of bytes, or text such as "10GB".
-        `config`: options by name, dotted or not, also Kafka's if they mean the same.
+        A duration is a timedelta or text such as "7d". A size is a number of bytes or text such as "10GB".
 
-        `cleanup="compact"`: of each key the newest record stays, within the limits. Records younger than
-        `min_compaction_lag` all stay; those older than `max_compaction_lag` (7 days) are compacted, however
-        few they are. A record without a value deletes its key, and stays for `delete_retention` (a day)
-        once it is all that is left of it.
-
-        `key_guards`: writes of other keys do not hold up the conditional writes of tables, nor fail a
-        transaction's expect_unchanged(). The leader then decodes each batch of the topic.
+        `cleanup`: "compact" retains only the newest record of each key. Retention limits still apply.
+        `retention`, `retention_ms`: the minimum time for which a record is retained.
+        `retention_bytes`, `retention_records`: how much of each partition's newest data is retained, in
+        stored bytes or in records.
+        `min_compaction_lag`: records younger than this are never compacted.
+        `max_compaction_lag`: records older than this (7 days by default) are compacted, however few they are.
+        `delete_retention`: how long a tombstone is retained once it is its key's only record (1 day by
+        default).
+        `max_record_bytes`: the maximum size of a record's key, value and headers together. It cannot exceed
+        the nodes' `limits.record_bytes`.
+        `key_guards`: track conflicts per key, so that writes to other keys neither delay a table's
+        conditional writes nor fail a transaction's expect_unchanged(). The leader then decodes each batch.
+        `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
+        Raises TopicExists or InvalidName.
         """
         return self._thread.run(
             self._client.create_topic(
@@ -1392,9 +1433,9 @@ class Client(Surface):
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
-        """Change the limits that are given; 0 or "0s": no limit any more. Others: see create_topic().
+        """Change the given settings of a topic; see create_topic(). 0 or "0s" removes a limit.
 
-        What is beyond a new limit can no longer be read within seconds. Raises UnknownTopic.
+        Records beyond a new limit become unreadable within seconds. Raises UnknownTopic.
         """
         return self._thread.run(
             self._client.alter_topic(
@@ -1414,34 +1455,34 @@ class Client(Surface):
         )
 
     def undo_compaction(self, name: str) -> Topic:
-        """Have all records back that the compactions of the last hour have taken out of a topic.
+        """Restore the records that compaction has removed from a topic in the last hour.
 
-        It is not compacted any more then: alter_topic(name, cleanup="compact") begins again.
+        This also disables compaction; alter_topic(name, cleanup="compact") enables it again.
         """
         return self._thread.run(self._client.undo_compaction(name))
 
     def add_partitions(self, name: str, partitions: int, *, force: bool = False) -> Topic:
-        """Have a topic consist of so many partitions from now on. Raises UnknownTopic.
+        """Increase a topic's partition count to `partitions`. Raises UnknownTopic.
 
-        Records with a key may go to another partition than before. Consumer groups read new partitions from
-        their first record. `force`: also of a compacted topic, where the older values of such keys stay,
-        or of one with key guards.
+        Keys may map to other partitions afterwards. Consumer groups read new partitions from their first
+        record. `force` is required for a topic with key guards, and for a compacted topic, where the old
+        values of remapped keys remain in their old partitions.
         """
         return self._thread.run(self._client.add_partitions(name, partitions, force=force))
 
     def trim_topic(self, name: str, before: Start, *, partition: int | None = None) -> Topic:
-        """Delete the records before some place, in one partition or in each. Raises UnknownTopic.
+        """Delete the records before a position, in one partition or in all. Raises UnknownTopic.
 
-        `before`: anything that a consumer's `start` may be. No one can read them any more, at once.
+        `before` takes the same forms as a consumer's `start`. The records become unreadable immediately.
         """
         return self._thread.run(self._client.trim_topic(name, before, partition=partition))
 
     def redact(self, name: str, partition: int, offset: int) -> Topic:
-        """Hide a record for good, such as a person's data. Raises UnknownTopic, InvalidRequest.
+        """Erase one record permanently, for example personal data. Raises UnknownTopic or InvalidRequest.
 
-        No node that has heard of it serves the record any more, and its bytes leave the disks soon after. In
-        a compacted topic the older records of its key go, too, and `undo_compaction` cannot return to an
-        earlier state any more. Backups and other topics may still have the record.
+        A node stops serving the record once it has applied the redaction, and removes the bytes from disk
+        soon after. In a compacted topic, older records with the same key are erased too, and earlier
+        compactions can no longer be undone. Backups and other topics may still contain the record.
         """
         return self._thread.run(self._client.redact(name, partition, offset))
 
@@ -1462,10 +1503,7 @@ class Client(Surface):
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
-        """Return the topic, created if there is none; one that is there stays as it is.
-
-        Limits: see create_topic().
-        """
+        """Return a topic, creating it as create_topic() does if necessary. An existing one is unchanged."""
         return self._thread.run(
             self._client.ensure_topic(
                 name,
@@ -1489,62 +1527,63 @@ class Client(Surface):
         self._thread.run(self._client.delete_topic(name))
 
     def describe_topic(self, name: str, *, consistency: Consistency = "session") -> Topic:
-        """Return a topic's partitions and offsets. Raises UnknownTopic."""
+        """Return a topic's settings, partitions and offsets. Raises UnknownTopic."""
         return self._thread.run(self._client.describe_topic(name, consistency=consistency))
 
     def list_topics(self, *, consistency: Consistency = "session") -> list[Topic]:
-        """Return all topics, ascending by name."""
+        """Return all topics, sorted by name."""
         return self._thread.run(self._client.list_topics(consistency=consistency))
 
     def measure_topic(self, name: str) -> tuple[PartitionMeasure, ...]:
-        """Return how much of a topic the asked node stores, and from when to when. Raises UnknownTopic."""
+        """Return each partition's size and time range on the responding node. Raises UnknownTopic."""
         return self._thread.run(self._client.measure_topic(name))
 
     def beginning_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
-        """Return each partition's first readable offset."""
+        """Return the first readable offset of each partition. Raises UnknownTopic."""
         return self._thread.run(self._client.beginning_offsets(topic, consistency=consistency))
 
     def end_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
-        """Return each partition's offset after the last readable record."""
+        """Return the offset after the last readable record of each partition. Raises UnknownTopic."""
         return self._thread.run(self._client.end_offsets(topic, consistency=consistency))
 
     def offsets_for_time(
         self, topic: str, moment: Moment, *, consistency: Consistency = "session"
     ) -> dict[int, int]:
-        """Return each partition's first offset appended at or after `moment`, or its end.
+        """Return each partition's first offset appended at or after `moment`, or else its end offset.
 
-        `moment`: a datetime, milliseconds since 1970, or how long ago: a timedelta or "-1h30m".
+        `moment`: a datetime, milliseconds since the Unix epoch, or an age such as "-1h30m" or a timedelta.
         """
         return self._thread.run(self._client.offsets_for_time(topic, moment, consistency=consistency))
 
     def list_groups(self, *, consistency: Consistency = "session") -> list[GroupSummary]:
-        """Return all consumer groups, ascending by name."""
+        """Return all consumer groups and queues, sorted by name."""
         return self._thread.run(self._client.list_groups(consistency=consistency))
 
     def describe_group(self, name: str, *, consistency: Consistency = "session") -> Group:
-        """Return a group's members, offsets, lag and last events. Raises UnknownGroup."""
+        """Return a group's members, offsets, lag and recent events. Raises UnknownGroup."""
         return self._thread.run(self._client.describe_group(name, consistency=consistency))
 
     def seek_group(
         self, name: str, to: Start | Offsets, *, topics: Iterable[str] | None = None
     ) -> dict[TopicPartition, int]:
-        """Have a group go on elsewhere, also while it reads; return the new offsets. Raises UnknownGroup.
+        """Reset a group's offsets, even while it is active, and return them. Raises UnknownGroup.
 
-        `to`: an offset for each (topic, partition), or anything that a consumer's `start` may be, for all
-        partitions of the group, or of `topics`. What consumers have in hand now can no longer be committed.
+        `to` is a mapping from (topic, partition) to an offset, or any form of a consumer's `start`. The
+        latter applies to all partitions of `topics`, by default those of the group. Records that the
+        consumers have already received can no longer be committed.
         """
         return self._thread.run(self._client.seek_group(name, to, topics=topics))
 
     def group_offsets_at(
         self, name: str, to: Start, *, topics: Iterable[str] | None = None
     ) -> dict[TopicPartition, int]:
-        """Return where seek_group() would have the group go on. Raises UnknownGroup."""
+        """Return the offsets that seek_group() would set, without setting them. Raises UnknownGroup."""
         return self._thread.run(self._client.group_offsets_at(name, to, topics=topics))
 
     def commit_offsets(self, group: str, offsets: Offsets) -> None:
-        """Set offsets of partitions that no consumer of the group has. The group is made if there is none.
+        """Commit offsets for manually assigned partitions, creating the group if necessary.
 
-        For programs that choose their partitions themselves. Raises GroupFenced if a consumer has one.
+        Raises GroupFenced if a member of the group owns one of the partitions.
         """
         self._thread.run(self._client.commit_offsets(group, offsets))
 
@@ -1564,19 +1603,23 @@ class Client(Surface):
         max_age_ms: int | None = None,
         weights: Mapping[str, int] | None = None,
     ) -> None:
-        """Change the settings that are given. Raises UnknownGroup, UnknownTopic.
+        """Change the given settings of a group or queue. Raises UnknownGroup or UnknownTopic.
 
-        `start`: "earliest", "latest" or a time: where it begins in a partition that it has not read.
-        `assignor`: "sticky" moves as little as it can; "range" gives equal partition numbers of several
-        topics to one consumer. `expires_after_ms`: deleted if no one uses it for so long; 0: never;
-        "default": 30 days, or one if it never had a partition.
-        `stall_ms`: others get the partitions of a consumer whose program has asked for no record for so long;
-        0, the default: never.
+        `start`: where to begin in a partition without a committed offset: "earliest", "latest" or a time.
+        `assignor`: "sticky" moves as few partitions as possible in a rebalance; "range" assigns the same
+        partition numbers of several topics to one consumer.
+        `expires_after_ms`: delete the group after it has been unused for this long. 0 never deletes it;
+        "default" is 30 days, or 1 day if it never had a partition.
+        `stall_ms`: reassign the partitions of a consumer whose application has not polled for this long, like
+        Kafka's `max.poll.interval.ms`. 0, the default, disables this.
 
-        Of a queue; 0 is the default, or no limit. `max_attempts`: then a record goes to the topic
-        `dead_letters` ("": none). `handler_timeout_ms`: for one job, 10 minutes by default. `max_in_flight`:
-        jobs in hand, all together. `max_per_second`: jobs given out. `max_age_ms`: older records are left
-        out. `weights`: how many jobs of a topic for each one of a topic of weight 1.
+        The other settings apply to queues. 0 selects the default, or no limit.
+
+        `max_attempts`, `dead_letters`: a job that has failed this often moves to this topic; "" means none.
+        `handler_timeout_ms`: the time limit for one attempt at a job, 10 minutes by default.
+        `max_in_flight`, `max_per_second`: limit the unacknowledged jobs and the delivery rate of all workers.
+        `max_age_ms`: jobs older than this are skipped.
+        `weights`: by topic, how many of its jobs are delivered for each job of a topic with weight 1.
         """
         self._thread.run(
             self._client.configure_group(
@@ -1596,53 +1639,53 @@ class Client(Surface):
         )
 
     def pause_group(self, name: str, for_ms: int | None = None, reason: str = "") -> None:
-        """Have a queue give out no jobs, for so long or until resume_group(). Raises UnknownGroup."""
+        """Stop delivering a queue's jobs, for `for_ms` or until resume_group(). Raises UnknownGroup."""
         self._thread.run(self._client.pause_group(name, for_ms, reason))
 
     def resume_group(self, name: str) -> None:
-        """Have a queue go on. Raises UnknownGroup."""
+        """Resume delivering the jobs of a paused queue. Raises UnknownGroup."""
         self._thread.run(self._client.resume_group(name))
 
     def peek_group(
         self, name: str, which: QueuePart = "ready", *, max_records: int = 10
     ) -> list[QueuedRecord]:
-        """Return jobs of a queue that are "ready", "delayed", "in_flight" or "dead", and change nothing.
+        """Return a queue's "ready", "delayed", "in_flight" or "dead" jobs without consuming them.
 
-        Raises UnknownGroup, InvalidRequest if it is no queue.
+        `max_records` is at most 1,000. Raises UnknownGroup, or InvalidRequest if the group is not a queue.
         """
         return self._thread.run(self._client.peek_group(name, which, max_records=max_records))
 
     def delete_group(self, name: str) -> None:
-        """Delete a group and its offsets. Raises UnknownGroup, GroupNotEmpty."""
+        """Delete a group and its offsets. Raises UnknownGroup, or GroupNotEmpty if it has members."""
         self._thread.run(self._client.delete_group(name))
 
     @property
     def session_token(self) -> Token:
-        """The token of this client's writes: with `after=` it, other clients see them too."""
+        """A token for this client's writes. Another client that passes it as `after=` sees them."""
         return self._client.session_token
 
     def status(self, *, local: bool = False, node: str = "", timeout_ms: int = 0) -> ClusterStatus:
-        """Return the state of every node that answers, or with `local` of the asked one alone.
+        """Return the status of all nodes, or with `local` only that of the responding node.
 
-        Without `node`, another one is asked if the first knows no leader: it may be cut off, or removed.
+        `node` is the id or address of the node to query. Without it, the client tries other nodes if the
+        first knows no leader, because that node may be partitioned or removed.
         """
         return self._thread.run(self._client.status(local=local, node=node, timeout_ms=timeout_ms))
 
     def use_key(self, key_id: str, *, rewrite: bool = False) -> None:
-        """Encrypt new records with this key; "none" ends encryption.
+        """Encrypt new records with this key; "none" disables encryption.
 
-        `rewrite`: also write all stored records again, in the background; status() counts the
-        `topics_to_rewrite`. Raises InvalidRequest if a member lacks the key or does not answer.
+        `rewrite` also rewrites all stored records in the background; status() reports the progress as
+        `topics_to_rewrite`. Raises InvalidRequest if a member lacks the key or does not respond.
         """
         self._thread.run(self._client.use_key(key_id, rewrite=rewrite))
 
     def set_setting(self, key: str, value: str) -> None:
-        """Change a setting of the whole cluster, such as "log.retention_age" to "7d". Raises InvalidRequest.
+        """Change a cluster-wide setting, such as "log.retention_age" to "7d". Raises InvalidRequest.
 
-        `value`: as in a configuration file; "none" takes a limit away. With "default" the configurations of
-        the nodes count again. settings() shows which settings are `replicated`: those can be changed.
-
-        "log.time" with the value "now" sets the log's time back, as `quorumlog cluster rewind-time` does.
+        Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
+        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration.
+        Setting "log.time" to "now" rewinds the log's clock, as `quorumlog cluster rewind-time` does.
         """
         self._thread.run(self._client.set_setting(key, value))
 
@@ -1651,11 +1694,11 @@ class Client(Surface):
         self._thread.run(self._client.set_sync_policy(policy))
 
     def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
-        """Return what clients may do by the log, ascending by id; those in the nodes' files count beside."""
+        """Return the grants (ACL entries) in the log, sorted by id. Those in nodes' files also apply."""
         return self._thread.run(self._client.list_grants(consistency=consistency))
 
     def list_roles(self, *, consistency: Consistency = "session") -> dict[str, Rights]:
-        """Return the roles that were made, by name."""
+        """Return the custom roles, by name."""
         return self._thread.run(self._client.list_roles(consistency=consistency))
 
     def grant(
@@ -1667,20 +1710,23 @@ class Client(Surface):
         groups: Iterable[str] | None = None,
         producers: Iterable[str] | None = None,
     ) -> int:
-        """Let clients do something; return the grant's id, for revoke(). Raises InvalidRequest.
+        """Add a grant (an ACL entry) and return its id, for revoke(). Raises InvalidRequest.
 
-        `clients`: a pattern for the names in their certificates. `roles`: "produce", "consume", "admin",
-        "redact", or a role that was made. `topics`, `groups`, `producers`: patterns; without `topics` it is
-        for everything. With the first grant all that is not granted is denied.
+        Once the first grant exists, everything that is not granted is denied.
+
+        `clients`: a pattern for user names and the names in client certificates.
+        `roles`: "produce", "consume", "admin", "redact", or custom roles, which bring their own patterns.
+        `topics`, `groups`, `producers`: name patterns. A grant without `topics` covers the whole cluster.
         """
         return self._thread.run(
             self._client.grant(clients, roles, topics=topics, groups=groups, producers=producers)
         )
 
     def revoke(self, grant_id: int, *, last: bool = False) -> None:
-        """Take a grant back. Raises InvalidRequest.
+        """Remove a grant. Raises InvalidRequest.
 
-        Without any grant, certificates that have no roles may do everything: say if it may be the `last`.
+        Removing the last grant requires `last=True`, because it gives full access to every certificate that
+        carries no roles.
         """
         self._thread.run(self._client.revoke(grant_id, last=last))
 
@@ -1693,107 +1739,114 @@ class Client(Surface):
         groups: Iterable[str] | None = None,
         producers: Iterable[str] | None = None,
     ) -> None:
-        """Make or change a role, which grants can name. Its rights: as for grant(). Raises InvalidRequest."""
+        """Create or replace a custom role, made of built-in roles; see grant(). Raises InvalidRequest."""
         self._thread.run(
             self._client.set_role(name, roles, topics=topics, groups=groups, producers=producers)
         )
 
     def delete_role(self, name: str) -> None:
-        """Remove a role that no grant names any more. Raises InvalidRequest."""
+        """Delete a custom role. Raises InvalidRequest, for example if a grant still uses it."""
         self._thread.run(self._client.delete_role(name))
 
     def list_users(self, *, consistency: Consistency = "session") -> tuple[User, ...]:
-        """Return the users, ascending by name."""
+        """Return the users, sorted by name."""
         return self._thread.run(self._client.list_users(consistency=consistency))
 
     def set_password(self, name: str, password: str) -> None:
-        """Create a user, or replace its password or token. It may do nothing until a grant names it.
+        """Create a user, or replace its password or token. A user has no access until a grant names it.
 
-        The password needs at least 12 characters. Only SCRAM verifiers of it are sent. Raises UnknownOption.
+        Only SCRAM verifiers are sent to the cluster, never the password. Raises UnknownOption if the name is
+        invalid or the password has fewer than 12 characters.
         """
         self._thread.run(self._client.set_password(name, password))
 
     def issue_token(self, name: str, *, expires_after: str | dt.timedelta | None = None) -> str:
-        """As set_password(), with a new random token. Returns the token; the cluster cannot show it again.
+        """Create a user or replace its secret, and return a random token that cannot be retrieved again.
 
-        `expires_after`: such as "30d"; then the token stops working, also on open connections. None: never.
+        `expires_after`: a duration such as "30d", after which the token stops working, even on open
+        connections. With None it never expires.
         """
         return self._thread.run(self._client.issue_token(name, expires_after=expires_after))
 
     def delete_user(self, name: str) -> None:
-        """Remove a user; its streams end at their next message. Its grants stay. Raises InvalidRequest."""
+        """Delete a user but not its grants. Its streams end at their next message. Raises InvalidRequest."""
         self._thread.run(self._client.delete_user(name))
 
     def check_access(
         self, role: str = "", *, client: str = "", topic: str = "", group: str = "", producer: str = ""
     ) -> AccessCheck:
-        """Say whether a client may do something, and why; by default this one.
+        """Return whether `client`, by default this one, has a role, and why.
 
-        Without topic, group or producer: for everything. Without `role`: which roles it has for anything.
+        Without `topic`, `group` or `producer`, the check is for the whole cluster. Without `role`, the result
+        lists the roles that the client has for any resource.
         """
         return self._thread.run(
             self._client.check_access(role, client=client, topic=topic, group=group, producer=producer)
         )
 
     def diagnose(self, node: str) -> Diagnosis:
-        """Return what a node, given by id or address, knows of itself: its last log lines, its files."""
+        """Return the recent log lines, the files and the platform of a node, given by id or address."""
         return self._thread.run(self._client.diagnose(node))
 
     def settings(self, node: str = "") -> tuple[Setting, ...]:
-        """Return the settings of the cluster, then those of a node, given by id or address, or of any."""
+        """Return the cluster's settings, then those of `node` (an id or address; by default any node)."""
         return self._thread.run(self._client.settings(node))
 
     def sum_segments(
         self, node: str, *, bytes_per_second: int = 0, through_index: int = 0
     ) -> list[SegmentSum]:
-        """Have one node, given by id or address, read, verify and sum up its sealed segments.
+        """Verify the sealed segments of a node, given by id or address, and return their checksums.
 
-        The node reads at that rate; 0 leaves it to the node. It takes as long as it takes, if the node says
-        meanwhile that it is awake; else Timeout or ConnectionFailed is raised. With `through_index` the
-        entries up to that one count, also those of a segment that is not sealed.
+        There is no time limit while the node responds to status requests; otherwise this raises Timeout or
+        ConnectionFailed.
+
+        `bytes_per_second`: limits the node's read rate; 0 uses the node's default.
+        `through_index`: checksum the entries up to this Raft index, including those in the active segment.
         """
         return self._thread.run(
             self._client.sum_segments(node, bytes_per_second=bytes_per_second, through_index=through_index)
         )
 
     def compare_replicas(self, *, bytes_per_second: int = 0) -> Comparison:
-        """Have every node sum up its sealed segments, one node after the other, and compare them.
+        """Checksum the segments of every node, one node at a time, and compare them.
 
-        Each reads at that rate; 0 leaves it to the node. Damage and silence are part of the answer.
+        `bytes_per_second` limits each node's read rate; 0 uses the node's default. Corruption and unreachable
+        nodes are reported in the result, not raised.
         """
         return self._thread.run(self._client.compare_replicas(bytes_per_second=bytes_per_second))
 
     def check_health(self, service: str = "", *, node: str = "", timeout_ms: int = 3_000) -> bool:
-        """Ask a node, given by id or address (or any), whether it serves: by the gRPC health protocol.
+        """Run a gRPC health check against `node` (an id or address; by default any node).
 
-        `service`: "" serves reads; "leader" leads; "voter" counts in elections; "intact" has nothing damaged.
-        Raises UnknownOption if there is no such service, ConnectionFailed or Timeout if the node is silent.
+        `service`: "" checks that the node serves reads, "leader" that it is the leader, "voter" that it can
+        vote, and "intact" that it has found no corruption.
+        Raises UnknownOption for an unknown service, and ConnectionFailed or Timeout if there is no response.
         """
         return self._thread.run(self._client.check_health(service, node=node, timeout_ms=timeout_ms))
 
     def upgrade(self, level: int = 0) -> int:
-        """Raise the log's feature level, and return it; 0: as far as all members know.
+        """Raise the cluster's feature level, and return it. 0 selects the highest that all members support.
 
-        It never falls again. Raises Unsupported, with the nodes that run an older version or do not answer.
+        This is irreversible. Raises Unsupported, naming the nodes that are too old or do not respond.
         """
         return self._thread.run(self._client.upgrade(level))
 
     def members(self) -> tuple[Member, ...]:
-        """Return the members, ascending by node id, as the leader has them."""
+        """Return the cluster's members according to the leader, sorted by node id."""
         return self._thread.run(self._client.members())
 
     def add_member(self, node_id: str, peer_address: str, *, timeout_ms: int = 60_000) -> tuple[Member, ...]:
-        """Add a node, wait until it is a full member, and return the members.
+        """Add a node as a learner, wait until it has caught up and is a voter, and return the members.
 
-        It is a learner until it has caught up. Raises MembershipRefused; OutcomeUnknown if it has not by
-        then: it goes on by itself, and a repeated call waits for it.
+        Raises MembershipRefused, or OutcomeUnknown if the node has not caught up within `timeout_ms`. It then
+        continues to catch up, and you can repeat the call to keep waiting.
         """
         return self._thread.run(self._client.add_member(node_id, peer_address, timeout_ms=timeout_ms))
 
     def remove_member(self, node_id: str, *, timeout_ms: int = 30_000) -> tuple[Member, ...]:
-        """Remove a node and return the members that are left. One that leads hands over first.
+        """Remove a node and return the remaining members. A leader transfers its leadership first.
 
-        Raises UnknownNode, MembershipRefused, TransferFailed, OutcomeUnknown.
+        Raises UnknownNode, MembershipRefused, TransferFailed or OutcomeUnknown.
         """
         return self._thread.run(self._client.remove_member(node_id, timeout_ms=timeout_ms))
 
@@ -1802,20 +1855,20 @@ class Client(Surface):
     ) -> tuple[Member, ...]:
         """Change the address at which the other nodes connect to a member, and return the members.
 
-        Start the node at the new address first. Raises UnknownNode, MembershipRefused, OutcomeUnknown.
+        Start the node at the new address first. Raises UnknownNode, MembershipRefused or OutcomeUnknown.
         """
         return self._thread.run(self._client.set_member_address(node_id, peer_address, timeout_ms=timeout_ms))
 
     def transfer_leadership(self, target: str = "", *, timeout_ms: int = 0) -> str:
-        """Hand leadership to a node, or without `target` to the most advanced follower; return the leader.
+        """Transfer leadership to `target` or the most up-to-date follower; return the new leader's id.
 
-        Writes wait meanwhile, so `timeout_ms` is short: 2 s if it is 0. Raises UnknownNode,
+        Writes are blocked meanwhile, so keep `timeout_ms` short; 0 means 2 s. Raises UnknownNode or
         TransferFailed.
         """
         return self._thread.run(self._client.transfer_leadership(target, timeout_ms=timeout_ms))
 
     def check_stop(self, node_id: str) -> StopCheck:
-        """Ask the leader whether the cluster would go on without this node. Raises UnknownNode."""
+        """Return whether the cluster would stay available without this node. Raises UnknownNode."""
         return self._thread.run(self._client.check_stop(node_id))
 
     def set_quota(
@@ -1828,12 +1881,14 @@ class Client(Surface):
         max_groups: int = 0,
         max_members: int = 0,
     ) -> None:
-        """Limit what each of some clients may do; 0: no limit, all 0: no quota.
+        """Set per-client limits. 0 means no limit, and setting all limits to 0 removes the quota.
 
-        `clients`: a pattern for the names in their certificates, "billing-*", or for the addresses of those
-        without one, "ipv4:10.0.0.*". If several fit, the lowest limit counts. A client that writes, reads or
-        asks more in a second has to wait. `max_groups`: consumer groups that it has made, `max_members`:
-        consumers that it has in groups; both only for clients with a certificate.
+        A client that exceeds a rate is throttled. If several quotas match it, the lowest limit applies.
+
+        `clients`: a pattern for certificate names, such as "billing-*", or for the addresses of clients
+        without a certificate, such as "ipv4:10.0.0.*".
+        `max_groups`, `max_members`: how many consumer groups a client may create, and how many group members
+        it may run. Both apply only to clients with a certificate.
         """
         self._thread.run(
             self._client.set_quota(
@@ -1847,16 +1902,13 @@ class Client(Surface):
         )
 
     def list_quotas(self, *, consistency: Consistency = "session") -> list[Quota]:
-        """Return all quotas, ascending by their clients."""
+        """Return all quotas, sorted by their client patterns."""
         return self._thread.run(self._client.list_quotas(consistency=consistency))
 
     def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the names of outboxes and their marks, ascending by name."""
+        """Return the named producers (outboxes) and their marks, sorted by name."""
         return self._thread.run(self._client.list_producers(consistency=consistency))
 
     def forget_producer(self, name: str) -> None:
-        """Forget the name of an outbox and its mark: the next one starts from nothing.
-
-        Raises UnknownProducer.
-        """
+        """Delete an outbox's name and mark, so that it restarts at mark 0. Raises UnknownProducer."""
         self._thread.run(self._client.forget_producer(name))

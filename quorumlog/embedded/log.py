@@ -28,10 +28,10 @@ BACKUP: Final = "backup:"  # before the place of a backup, in place of a path
 
 
 class AsyncEmbeddedLog(AsyncClient):
-    """A log within this program, for asyncio; made by open_async(). The same API as AsyncClient.
+    """An in-process log with the API of AsyncClient. Create it with open_async().
 
-    - Use it from one event loop, which is the log's own too: a call that blocks the loop blocks the log.
-    - After a failure of the disk every call raises LogFailed; close it and open it again.
+    Use it from one event loop. The log runs on that loop, so a call that blocks the loop also blocks the log.
+    After a disk failure, every call raises LogFailed until you close and reopen the log.
     """
 
     def __init__(
@@ -69,11 +69,7 @@ class AsyncEmbeddedLog(AsyncClient):
         return self
 
     async def connect(self) -> None:
-        """Open the directory, made when it is new.
-
-        Raises DirectoryLocked (another process, or this one, has it open), DirectoryRefused (it is not one,
-        or belongs to a larger cluster), DataDamaged, NoSpace, LogFailed (the disk), UnknownOption (settings).
-        """
+        """Open the directory, creating it if necessary. Raises the same errors as quorumlog.open()."""
         async with self._connecting:
             if self._node is not None:
                 return
@@ -131,9 +127,9 @@ class AsyncEmbeddedLog(AsyncClient):
 
 
 class EmbeddedLog(Client):
-    """A log within this program; made by open(). The same API as Client, from any thread.
+    """An in-process log with the API of Client. Create it with open(), and use it from any thread.
 
-    It works on the event loop thread that all synchronous clients of a process share.
+    It runs on the event loop thread that all synchronous clients of the process share.
     """
 
     def __init__(
@@ -144,7 +140,7 @@ class EmbeddedLog(Client):
         cluster: str | None = None,
         settings: Mapping[str, object] | None = None,
     ) -> None:
-        """Opens the directory at once; raises as AsyncEmbeddedLog.connect() does."""
+        """The constructor opens the directory, and raises the same errors as open()."""
         self._prepare(path, node_id, cluster, settings)
         self.connect()
 
@@ -177,7 +173,7 @@ class EmbeddedLog(Client):
 
     @property
     def path(self) -> Path:
-        """Its directory."""
+        """The log's data directory."""
         assert isinstance(self._client, AsyncEmbeddedLog)
         return self._client.path
 
@@ -189,17 +185,18 @@ def open(
     cluster: str | None = None,
     settings: Mapping[str, object] | None = None,
 ) -> EmbeddedLog:
-    """Open a log in this process: a directory, made when it is new. Use it with `with`, or close() it.
+    """Open an embedded log in a directory, creating it if necessary. Use a `with` block, or call close().
 
-    "backup:/mnt/backups" opens a copy of the newest backup there, or of another one as "backup:PLACE@ID".
-    It is read-only: a write raises InvalidRequest.
+    It gives the guarantees of a single-node cluster: acknowledged records are on disk.
 
-    The guarantees are those of a cluster of one node: acknowledged records are on the disk.
-    `node_id`, `cluster`: the node as which it may be served later; by default the directory's, or n1 of
-    the cluster quorumlog. `settings`: by `quorumlog serve`'s keys, such as {"log.segment_bytes": "16MiB"}.
-
-    Raises DirectoryLocked (another process, or this one, has it open), DirectoryRefused (it is not one, or
-    belongs to a larger cluster), DataDamaged, NoSpace, LogFailed (the disk), UnknownOption (settings).
+    `path`: the directory. "backup:TARGET" opens a read-only copy of the newest backup in TARGET, and
+    "backup:TARGET@ID" of a specific one. Writes to such a copy raise InvalidRequest.
+    `node_id`, `cluster`: the identity under which `quorumlog serve` can serve the directory later. They
+    default to those stored in the directory, or else to "n1" and "quorumlog".
+    `settings`: node settings by their `quorumlog serve` keys, such as {"log.segment_bytes": "16MiB"}.
+    Raises DirectoryLocked if the directory is already open, DirectoryRefused if it is not a log or belongs to
+    a multi-node cluster, UnknownOption for invalid settings, and DataDamaged, NoSpace or LogFailed for disk
+    problems.
     """
     try:
         return EmbeddedLog._opened(path, node_id, cluster, settings)
@@ -215,7 +212,7 @@ def open_async(
     cluster: str | None = None,
     settings: Mapping[str, object] | None = None,
 ) -> AsyncEmbeddedLog:
-    """As open(), for asyncio: `async with quorumlog.open_async(path) as log`, or await connect()."""
+    """Like open(), for asyncio. Open the result with `async with`, or await its connect()."""
     return AsyncEmbeddedLog(path, node_id=node_id, cluster=cluster, settings=settings)
 
 

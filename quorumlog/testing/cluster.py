@@ -28,19 +28,19 @@ _Result = TypeVar("_Result")
 
 
 class LocalCluster:
-    """A cluster of node processes, with a relay between them. `with` leaves no process behind.
+    """A cluster of local node processes with fault injection. Leaving its `with` block ends them all.
 
-        def test_goes_on(quorumlog_cluster):
+        def test_failover(quorumlog_cluster):
             topic = quorumlog_cluster.topic("orders")
             with quorumlog_cluster.client() as client, client.producer() as producer:
                 producer.send(topic, b"before")
                 quorumlog_cluster.kill(quorumlog_cluster.wait_leader())
                 producer.send(topic, b"after")
 
-    - A node keeps its ports and its data over any number of starts.
-    - Clients always reach every running node; partition() cuts the connections between nodes only.
-    - Each method that waits exists twice: as a coroutine, and as wait_* for plain tests. Any thread may call
-      either. Both raise TimeoutError with the last state of the nodes.
+    - A node keeps its ports and its data across restarts.
+    - Clients can always reach every running node; partition() only affects traffic between nodes.
+    - leader() and caught_up() are coroutines, and their wait_* versions block. Any thread may call either. On
+      a timeout, they raise TimeoutError with the last status of the nodes.
     """
 
     def __init__(self, directory: Path | str, count: int = 3) -> None:
@@ -71,7 +71,7 @@ class LocalCluster:
         self._end()
 
     def reset(self) -> None:
-        """Repair the cluster, close the clients, delete the topics. The fixture does it after each test."""
+        """Undo all faults, close the clients and delete the topics. The fixture does so after each test."""
         self.heal()
         for node in self._nodes:
             if node.is_paused:
@@ -90,7 +90,7 @@ class LocalCluster:
 
     @property
     def node_ids(self) -> Sequence[str]:
-        """All nodes, running or not."""
+        """The ids of all nodes, running or not."""
         return tuple(node.node_id for node in self._nodes)
 
     @property
@@ -110,11 +110,11 @@ class LocalCluster:
         return client
 
     def async_client(self) -> AsyncClient:
-        """Return a client for `async with`."""
+        """Return an AsyncClient that is not yet connected; use it with `async with`."""
         return AsyncClient(self.servers)
 
     def topic(self, name: str = "topic", partitions: int = 1) -> str:
-        """Create a topic for this test alone. Return its name: `name` and a unique ending."""
+        """Create a topic for this test, and return its name: `name` with a unique suffix."""
         # Not from `random`, which a test suite may seed.
         unique = f"{name}-{next(self._numbers)}-{secrets.token_hex(4)}"
         self._thread.run(self._observing().client.create_topic(unique, partitions))
@@ -124,19 +124,19 @@ class LocalCluster:
     # Waiting.
 
     async def leader(self, timeout_s: float = SETTLED_S) -> str:
-        """Return the leader's node id, once a majority follows it."""
+        """Wait until a majority follows one leader, and return its node id."""
         return await self._awaited(self._leader(timeout_s))
 
     def wait_leader(self, timeout_s: float = SETTLED_S) -> str:
-        """Do the same as leader(), without `await`."""
+        """Block until a majority follows one leader, and return its node id."""
         return self._thread.run(self._leader(timeout_s))
 
     async def caught_up(self, timeout_s: float = SETTLED_S) -> None:
-        """Wait until every running node has applied all entries that are committed now; skip paused nodes."""
+        """Wait until every running, unpaused node has applied all entries that are committed now."""
         await self._awaited(self._caught_up(timeout_s))
 
     def wait_caught_up(self, timeout_s: float = SETTLED_S) -> None:
-        """Do the same as caught_up(), without `await`."""
+        """Block until every running, unpaused node has applied all entries that are committed now."""
         self._thread.run(self._caught_up(timeout_s))
 
     # Faults.
@@ -147,28 +147,28 @@ class LocalCluster:
         self._thread.run(self._nodes[node_id].ended(STOP_TIMEOUT_S))
 
     def stop(self, node_id: str) -> None:
-        """Stop a node with SIGTERM: it hands over leadership, then ends."""
+        """Stop a node with SIGTERM, and wait for it to exit. A leader transfers leadership first."""
         node = self._nodes[node_id]
         node.terminate()
         if not self._thread.run(node.ended(STOP_TIMEOUT_S)):
             raise TimeoutError(f"{node_id} has not stopped within {STOP_TIMEOUT_S:g} s; its log: {node.log}")
 
     def start(self, *node_ids: str) -> None:
-        """Start nodes that were killed or stopped, and wait until they serve."""
+        """Restart nodes that were killed or stopped, and wait until they are ready."""
         self._thread.run(self._start(*node_ids))
 
     def pause(self, node_id: str) -> None:
-        """Pause a node with SIGSTOP: it keeps its connections and answers nothing."""
+        """Freeze a node with SIGSTOP. Its connections stay open, but it does not respond."""
         self._nodes[node_id].pause()
 
     def resume(self, node_id: str) -> None:
-        """Let a paused node go on."""
+        """Resume a paused node with SIGCONT."""
         self._nodes[node_id].resume()
 
     def partition(self, *groups: Iterable[str]) -> None:
-        """Drop all packets between nodes of different groups, until heal().
+        """Partition the network: block all traffic between nodes of different groups until heal().
 
-        Nodes that no group names form one more group.
+        Nodes that are in none of the groups form one more group.
         """
         sides = [set(group) for group in groups]
         named = set().union(*sides)
@@ -182,7 +182,7 @@ class LocalCluster:
         self._obey({"heal": True, "links": links, "shape": {"hold": True}})
 
     def heal(self) -> None:
-        """Let all packets between the nodes through again."""
+        """Remove the network partition."""
         self._obey({"heal": True})
 
     # Inside. Coroutines run on the cluster's own thread.

@@ -48,13 +48,14 @@ class AsyncClusterAdmin(Surface):
 
     @property
     def session_token(self) -> Token:
-        """The token of this client's writes: with `after=` it, other clients see them too."""
+        """A token for this client's writes. Another client that passes it as `after=` sees them."""
         return self._connection.session
 
     async def status(self, *, local: bool = False, node: str = "", timeout_ms: int = 0) -> ClusterStatus:
-        """Return the state of every node that answers, or with `local` of the asked one alone.
+        """Return the status of all nodes, or with `local` only that of the responding node.
 
-        Without `node`, another one is asked if the first knows no leader: it may be cut off, or removed.
+        `node` is the id or address of the node to query. Without it, the client tries other nodes if the
+        first knows no leader, because that node may be partitioned or removed.
         """
         request = arguments.request(service_pb2.StatusRequest, local=local, timeout_ms=timeout_ms)
         deadline = self._connection.deadline()
@@ -65,21 +66,20 @@ class AsyncClusterAdmin(Surface):
         return cluster_status(answer)
 
     async def use_key(self, key_id: str, *, rewrite: bool = False) -> None:
-        """Encrypt new records with this key; "none" ends encryption.
+        """Encrypt new records with this key; "none" disables encryption.
 
-        `rewrite`: also write all stored records again, in the background; status() counts the
-        `topics_to_rewrite`. Raises InvalidRequest if a member lacks the key or does not answer.
+        `rewrite` also rewrites all stored records in the background; status() reports the progress as
+        `topics_to_rewrite`. Raises InvalidRequest if a member lacks the key or does not respond.
         """
         request = arguments.request(service_pb2.UseKeyRequest, key_id=key_id, rewrite=rewrite)
         await self._connection.write(request)
 
     async def set_setting(self, key: str, value: str) -> None:
-        """Change a setting of the whole cluster, such as "log.retention_age" to "7d". Raises InvalidRequest.
+        """Change a cluster-wide setting, such as "log.retention_age" to "7d". Raises InvalidRequest.
 
-        `value`: as in a configuration file; "none" takes a limit away. With "default" the configurations of
-        the nodes count again. settings() shows which settings are `replicated`: those can be changed.
-
-        "log.time" with the value "now" sets the log's time back, as `quorumlog cluster rewind-time` does.
+        Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
+        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration.
+        Setting "log.time" to "now" rewinds the log's clock, as `quorumlog cluster rewind-time` does.
         """
         request = arguments.request(service_pb2.SetSettingRequest, key=key, value=value)
         await self._connection.write(request)
@@ -97,11 +97,11 @@ class AsyncClusterAdmin(Surface):
             self._connection.saw(Token.of_index(answer.raft_index))
 
     async def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
-        """Return what clients may do by the log, ascending by id; those in the nodes' files count beside."""
+        """Return the grants (ACL entries) in the log, sorted by id. Those in nodes' files also apply."""
         return grants_of(await self._describe_access(consistency))
 
     async def list_roles(self, *, consistency: Consistency = "session") -> dict[str, Rights]:
-        """Return the roles that were made, by name."""
+        """Return the custom roles, by name."""
         return roles_of(await self._describe_access(consistency))
 
     async def _describe_access(self, consistency: Consistency) -> service_pb2.DescribeAccessResponse:
@@ -120,20 +120,23 @@ class AsyncClusterAdmin(Surface):
         groups: Iterable[str] | None = None,
         producers: Iterable[str] | None = None,
     ) -> int:
-        """Let clients do something; return the grant's id, for revoke(). Raises InvalidRequest.
+        """Add a grant (an ACL entry) and return its id, for revoke(). Raises InvalidRequest.
 
-        `clients`: a pattern for the names in their certificates. `roles`: "produce", "consume", "admin",
-        "redact", or a role that was made. `topics`, `groups`, `producers`: patterns; without `topics` it is
-        for everything. With the first grant all that is not granted is denied.
+        Once the first grant exists, everything that is not granted is denied.
+
+        `clients`: a pattern for user names and the names in client certificates.
+        `roles`: "produce", "consume", "admin", "redact", or custom roles, which bring their own patterns.
+        `topics`, `groups`, `producers`: name patterns. A grant without `topics` covers the whole cluster.
         """
         rights = wire_rights(roles, topics, groups, producers)
         grant = arguments.request(entry_pb2.Grant, clients=clients, rights=rights)
         return await self._change_access(service_pb2.ChangeAccessRequest(add_grant=grant))
 
     async def revoke(self, grant_id: int, *, last: bool = False) -> None:
-        """Take a grant back. Raises InvalidRequest.
+        """Remove a grant. Raises InvalidRequest.
 
-        Without any grant, certificates that have no roles may do everything: say if it may be the `last`.
+        Removing the last grant requires `last=True`, because it gives full access to every certificate that
+        carries no roles.
         """
         removal = arguments.request(entry_pb2.RemoveGrant, grant_id=grant_id)
         request = service_pb2.ChangeAccessRequest(remove_grant=removal, may_open=bool(last))
@@ -148,27 +151,28 @@ class AsyncClusterAdmin(Surface):
         groups: Iterable[str] | None = None,
         producers: Iterable[str] | None = None,
     ) -> None:
-        """Make or change a role, which grants can name. Its rights: as for grant(). Raises InvalidRequest."""
+        """Create or replace a custom role, made of built-in roles; see grant(). Raises InvalidRequest."""
         rights = wire_rights(roles, topics, groups, producers)
         role = arguments.request(entry_pb2.NamedRole, name=name, rights=rights)
         await self._change_access(service_pb2.ChangeAccessRequest(set_role=role))
 
     async def delete_role(self, name: str) -> None:
-        """Remove a role that no grant names any more. Raises InvalidRequest."""
+        """Delete a custom role. Raises InvalidRequest, for example if a grant still uses it."""
         role = arguments.request(entry_pb2.NamedRole, name=name)
         await self._change_access(service_pb2.ChangeAccessRequest(set_role=role))
 
     async def list_users(self, *, consistency: Consistency = "session") -> tuple[User, ...]:
-        """Return the users, ascending by name."""
+        """Return the users, sorted by name."""
         users = (await self._describe_access(consistency)).users
         return tuple(
             User(each.name, tuple(each.mechanisms), each.changed_ms, each.expires_ms) for each in users
         )
 
     async def set_password(self, name: str, password: str) -> None:
-        """Create a user, or replace its password or token. It may do nothing until a grant names it.
+        """Create a user, or replace its password or token. A user has no access until a grant names it.
 
-        The password needs at least 12 characters. Only SCRAM verifiers of it are sent. Raises UnknownOption.
+        Only SCRAM verifiers are sent to the cluster, never the password. Raises UnknownOption if the name is
+        invalid or the password has fewer than 12 characters.
         """
         await self._set_user(name, password, 0)
 
@@ -190,9 +194,10 @@ class AsyncClusterAdmin(Surface):
             )
 
     async def issue_token(self, name: str, *, expires_after: str | dt.timedelta | None = None) -> str:
-        """As set_password(), with a new random token. Returns the token; the cluster cannot show it again.
+        """Create a user or replace its secret, and return a random token that cannot be retrieved again.
 
-        `expires_after`: such as "30d"; then the token stops working, also on open connections. None: never.
+        `expires_after`: a duration such as "30d", after which the token stops working, even on open
+        connections. With None it never expires.
         """
         check_user(name)
         lifetime_ms = 0 if expires_after is None else duration_ms("expires_after", expires_after)
@@ -203,7 +208,7 @@ class AsyncClusterAdmin(Surface):
         return token
 
     async def delete_user(self, name: str) -> None:
-        """Remove a user; its streams end at their next message. Its grants stay. Raises InvalidRequest."""
+        """Delete a user but not its grants. Its streams end at their next message. Raises InvalidRequest."""
         check_user(name)
         await self._change_access(service_pb2.ChangeAccessRequest(set_user=entry_pb2.User(name=name)))
 
@@ -214,9 +219,10 @@ class AsyncClusterAdmin(Surface):
     async def check_access(
         self, role: str = "", *, client: str = "", topic: str = "", group: str = "", producer: str = ""
     ) -> AccessCheck:
-        """Say whether a client may do something, and why; by default this one.
+        """Return whether `client`, by default this one, has a role, and why.
 
-        Without topic, group or producer: for everything. Without `role`: which roles it has for anything.
+        Without `topic`, `group` or `producer`, the check is for the whole cluster. Without `role`, the result
+        lists the roles that the client has for any resource.
         """
         request = arguments.request(
             service_pb2.CheckAccessRequest,
@@ -231,7 +237,7 @@ class AsyncClusterAdmin(Surface):
         return AccessCheck(answer.client, answer.allowed, answer.reason, tuple(answer.roles))
 
     async def diagnose(self, node: str) -> Diagnosis:
-        """Return what a node, given by id or address, knows of itself: its last log lines, its files."""
+        """Return the recent log lines, the files and the platform of a node, given by id or address."""
         deadline = self._connection.deadline()
         route = await self._connection.route_to(node, deadline)
         request = service_pb2.DiagnoseRequest(node_id=route.node_id)
@@ -239,7 +245,7 @@ class AsyncClusterAdmin(Surface):
         return Diagnosis(tuple(answer.log), tuple(answer.files), answer.platform)
 
     async def settings(self, node: str = "") -> tuple[Setting, ...]:
-        """Return the settings of the cluster, then those of a node, given by id or address, or of any."""
+        """Return the cluster's settings, then those of `node` (an id or address; by default any node)."""
         deadline = self._connection.deadline()
         route = await self._connection.route_to(node, deadline) if node else NodeRoute("")
         request = service_pb2.DescribeSettingsRequest(node_id=route.node_id, after=[self._connection.session])
@@ -251,28 +257,32 @@ class AsyncClusterAdmin(Surface):
     async def sum_segments(
         self, node: str, *, bytes_per_second: int = 0, through_index: int = 0
     ) -> list[SegmentSum]:
-        """Have one node, given by id or address, read, verify and sum up its sealed segments.
+        """Verify the sealed segments of a node, given by id or address, and return their checksums.
 
-        The node reads at that rate; 0 leaves it to the node. It takes as long as it takes, if the node says
-        meanwhile that it is awake; else Timeout or ConnectionFailed is raised. With `through_index` the
-        entries up to that one count, also those of a segment that is not sealed.
+        There is no time limit while the node responds to status requests; otherwise this raises Timeout or
+        ConnectionFailed.
+
+        `bytes_per_second`: limits the node's read rate; 0 uses the node's default.
+        `through_index`: checksum the entries up to this Raft index, including those in the active segment.
         """
         return await sum_segments(
             self._connection, node, bytes_per_second=bytes_per_second, through_index=through_index
         )
 
     async def compare_replicas(self, *, bytes_per_second: int = 0) -> Comparison:
-        """Have every node sum up its sealed segments, one node after the other, and compare them.
+        """Checksum the segments of every node, one node at a time, and compare them.
 
-        Each reads at that rate; 0 leaves it to the node. Damage and silence are part of the answer.
+        `bytes_per_second` limits each node's read rate; 0 uses the node's default. Corruption and unreachable
+        nodes are reported in the result, not raised.
         """
         return await compare_nodes(self._connection, (await self.status()).nodes, bytes_per_second)
 
     async def check_health(self, service: str = "", *, node: str = "", timeout_ms: int = 3_000) -> bool:
-        """Ask a node, given by id or address (or any), whether it serves: by the gRPC health protocol.
+        """Run a gRPC health check against `node` (an id or address; by default any node).
 
-        `service`: "" serves reads; "leader" leads; "voter" counts in elections; "intact" has nothing damaged.
-        Raises UnknownOption if there is no such service, ConnectionFailed or Timeout if the node is silent.
+        `service`: "" checks that the node serves reads, "leader" that it is the leader, "voter" that it can
+        vote, and "intact" that it has found no corruption.
+        Raises UnknownOption for an unknown service, and ConnectionFailed or Timeout if there is no response.
         """
         deadline = self._connection.deadline(timeout_ms)
         address = await self._connection.address_of(node, deadline) if node else ""
@@ -284,9 +294,9 @@ class AsyncClusterAdmin(Surface):
         return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
 
     async def upgrade(self, level: int = 0) -> int:
-        """Raise the log's feature level, and return it; 0: as far as all members know.
+        """Raise the cluster's feature level, and return it. 0 selects the highest that all members support.
 
-        It never falls again. Raises Unsupported, with the nodes that run an older version or do not answer.
+        This is irreversible. Raises Unsupported, naming the nodes that are too old or do not respond.
         """
         request = arguments.request(service_pb2.UpgradeRequest, level=level)
         answer = await self._connection.call(request, write=True)
@@ -295,16 +305,16 @@ class AsyncClusterAdmin(Surface):
     # Members.
 
     async def members(self) -> tuple[Member, ...]:
-        """Return the members, ascending by node id, as the leader has them."""
+        """Return the cluster's members according to the leader, sorted by node id."""
         return (await self.status()).members
 
     async def add_member(
         self, node_id: str, peer_address: str, *, timeout_ms: int = 60_000
     ) -> tuple[Member, ...]:
-        """Add a node, wait until it is a full member, and return the members.
+        """Add a node as a learner, wait until it has caught up and is a voter, and return the members.
 
-        It is a learner until it has caught up. Raises MembershipRefused; OutcomeUnknown if it has not by
-        then: it goes on by itself, and a repeated call waits for it.
+        Raises MembershipRefused, or OutcomeUnknown if the node has not caught up within `timeout_ms`. It then
+        continues to catch up, and you can repeat the call to keep waiting.
         """
         deadline = self._connection.deadline(timeout_ms)
         request = arguments.request(service_pb2.AddMemberRequest, node_id=node_id, peer_address=peer_address)
@@ -319,9 +329,9 @@ class AsyncClusterAdmin(Surface):
         return members_of(answer.members)
 
     async def remove_member(self, node_id: str, *, timeout_ms: int = 30_000) -> tuple[Member, ...]:
-        """Remove a node and return the members that are left. One that leads hands over first.
+        """Remove a node and return the remaining members. A leader transfers its leadership first.
 
-        Raises UnknownNode, MembershipRefused, TransferFailed, OutcomeUnknown.
+        Raises UnknownNode, MembershipRefused, TransferFailed or OutcomeUnknown.
         """
         deadline = self._connection.deadline(timeout_ms)
         request = arguments.request(service_pb2.RemoveMemberRequest, node_id=node_id)
@@ -338,7 +348,7 @@ class AsyncClusterAdmin(Surface):
     ) -> tuple[Member, ...]:
         """Change the address at which the other nodes connect to a member, and return the members.
 
-        Start the node at the new address first. Raises UnknownNode, MembershipRefused, OutcomeUnknown.
+        Start the node at the new address first. Raises UnknownNode, MembershipRefused or OutcomeUnknown.
         """
         deadline = self._connection.deadline(timeout_ms)
         request = arguments.request(
@@ -347,9 +357,9 @@ class AsyncClusterAdmin(Surface):
         return members_of((await self._connection.write(request, deadline)).members)
 
     async def transfer_leadership(self, target: str = "", *, timeout_ms: int = 0) -> str:
-        """Hand leadership to a node, or without `target` to the most advanced follower; return the leader.
+        """Transfer leadership to `target` or the most up-to-date follower; return the new leader's id.
 
-        Writes wait meanwhile, so `timeout_ms` is short: 2 s if it is 0. Raises UnknownNode,
+        Writes are blocked meanwhile, so keep `timeout_ms` short; 0 means 2 s. Raises UnknownNode or
         TransferFailed.
         """
         request = arguments.request(
@@ -359,7 +369,7 @@ class AsyncClusterAdmin(Surface):
         return str(answer.leader_id)
 
     async def check_stop(self, node_id: str) -> StopCheck:
-        """Ask the leader whether the cluster would go on without this node. Raises UnknownNode."""
+        """Return whether the cluster would stay available without this node. Raises UnknownNode."""
         request = arguments.request(service_pb2.CheckStopRequest, node_id=node_id)
         answer = await self._connection.call(request, to_leader=True)
         return StopCheck(node_id, answer.safe, answer.reason)
@@ -376,12 +386,14 @@ class AsyncClusterAdmin(Surface):
         max_groups: int = 0,
         max_members: int = 0,
     ) -> None:
-        """Limit what each of some clients may do; 0: no limit, all 0: no quota.
+        """Set per-client limits. 0 means no limit, and setting all limits to 0 removes the quota.
 
-        `clients`: a pattern for the names in their certificates, "billing-*", or for the addresses of those
-        without one, "ipv4:10.0.0.*". If several fit, the lowest limit counts. A client that writes, reads or
-        asks more in a second has to wait. `max_groups`: consumer groups that it has made, `max_members`:
-        consumers that it has in groups; both only for clients with a certificate.
+        A client that exceeds a rate is throttled. If several quotas match it, the lowest limit applies.
+
+        `clients`: a pattern for certificate names, such as "billing-*", or for the addresses of clients
+        without a certificate, such as "ipv4:10.0.0.*".
+        `max_groups`, `max_members`: how many consumer groups a client may create, and how many group members
+        it may run. Both apply only to clients with a certificate.
         """
         quota = arguments.request(
             entry_pb2.SetQuota,
@@ -396,7 +408,7 @@ class AsyncClusterAdmin(Surface):
         await self._connection.write(request)
 
     async def list_quotas(self, *, consistency: Consistency = "session") -> list[Quota]:
-        """Return all quotas, ascending by their clients."""
+        """Return all quotas, sorted by their client patterns."""
         answer = await self._connection.call(
             service_pb2.ListQuotasRequest(**freshness(self._connection, consistency))
         )
@@ -415,7 +427,7 @@ class AsyncClusterAdmin(Surface):
     # Outboxes.
 
     async def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the names of outboxes and their marks, ascending by name."""
+        """Return the named producers (outboxes) and their marks, sorted by name."""
         answer = await self._connection.call(
             service_pb2.ListProducersRequest(**freshness(self._connection, consistency))
         )
@@ -425,9 +437,6 @@ class AsyncClusterAdmin(Surface):
         ]
 
     async def forget_producer(self, name: str) -> None:
-        """Forget the name of an outbox and its mark: the next one starts from nothing.
-
-        Raises UnknownProducer.
-        """
+        """Delete an outbox's name and mark, so that it restarts at mark 0. Raises UnknownProducer."""
         request = arguments.request(service_pb2.ForgetProducerRequest, name=name)
         await self._connection.write(request)

@@ -12,7 +12,7 @@ Verdict: TypeAlias = Literal["equal", "differs", "damaged", "missing", "-"]
 
 @dataclass(frozen=True, slots=True)
 class SegmentSum:
-    """A sealed segment as one node has it; `error` says what is damaged."""
+    """The checksums of one segment on one node. `error` describes any corruption."""
 
     base: int
     last_index: int
@@ -23,13 +23,13 @@ class SegmentSum:
 
     @property
     def content(self) -> tuple[int, int, int, int]:
-        """The values that are the same on every undamaged replica."""
+        """The values that are equal on all intact replicas."""
         return self.last_index, self.bytes, self.crc32c, self.chain
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentComparison:
-    """One segment on every node. "-": the node has dropped it, or not sealed it yet."""
+    """One segment's verdict on each node. "-" means that the node has deleted it or not yet sealed it."""
 
     base: int
     last_index: int
@@ -38,7 +38,7 @@ class SegmentComparison:
 
     @property
     def is_good(self) -> bool:
-        """Whether nothing is wrong anywhere."""
+        """Whether no node's copy is different, corrupt or missing."""
         return all(verdict in ("equal", "-") for verdict in self.nodes.values())
 
 
@@ -46,20 +46,20 @@ class SegmentComparison:
 class Comparison:
     """A comparison of a cluster's replicas, segment by segment."""
 
-    nodes: tuple[str, ...]  # those that were compared, ascending
+    nodes: tuple[str, ...]  #: The ids of the compared nodes, sorted.
     segments: tuple[SegmentComparison, ...]
-    damage: dict[str, dict[int, str]]  # by node id, the damage of each segment
-    no_answer: dict[str, str]  # by node id, why
-    last_index: int = 0  # of the entries that were compared; 0: there were none
+    damage: dict[str, dict[int, str]]  #: The corruption found, by node id and segment base.
+    no_answer: dict[str, str]  #: The error of each node that did not respond, by node id.
+    last_index: int = 0  #: The Raft index of the last compared entry; 0 if there was none.
 
     @property
     def equal(self) -> bool:
-        """Whether every node answered, and nothing is wrong anywhere."""
+        """Whether every node responded and all replicas are intact and equal."""
         return not self.no_answer and self.is_good
 
     @property
     def is_good(self) -> bool:
-        """Whether nothing is wrong on the nodes that answered."""
+        """Whether the replicas on the nodes that responded are intact and equal."""
         return not self.damage and all(each.is_good for each in self.segments)
 
 

@@ -19,7 +19,7 @@ _DAY_MS: Final = 86_400_000
 
 @dataclass(frozen=True, slots=True)
 class Partition:
-    """One partition; offsets from `start_offset` up to, not including, `high_watermark` are readable."""
+    """A partition's readable offsets: from `start_offset` up to, but excluding, `high_watermark`."""
 
     partition: int
     start_offset: int
@@ -27,7 +27,7 @@ class Partition:
 
     @property
     def records(self) -> int:
-        """How many offsets are readable."""
+        """The size of the readable offset range, including gaps left by compaction."""
         return self.high_watermark - self.start_offset
 
 
@@ -43,31 +43,31 @@ class Archived:
 
 @dataclass(frozen=True, slots=True)
 class Topic:
-    """A topic as one node sees it. Limits are those of each partition; 0: none."""
+    """A topic as one node sees it. Retention limits apply per partition, and 0 means no limit."""
 
     name: str
     topic_id: int
     created_ms: int
     partitions: tuple[Partition, ...]
-    retention_ms: int = 0  #: since a record was appended
-    retention_bytes: int = 0  #: of the newest records, as they are stored
-    retention_records: int = 0  #: the newest ones
-    cleanup: Cleanup = "delete"  #: "compact": of each key only the newest record stays
-    min_compaction_lag_ms: int = 0  #: younger records all stay
-    max_compaction_lag_ms: int = 0  #: older ones are compacted, however few they are; 0: no limit
-    delete_retention_ms: int = 0  #: so long a deletion stays once it is all that is left of its key
+    retention_ms: int = 0  #: How long a record is retained after it was appended.
+    retention_bytes: int = 0  #: How many stored bytes of the newest records are retained.
+    retention_records: int = 0  #: How many of the newest records are retained.
+    cleanup: Cleanup = "delete"  #: "compact" retains only the newest record of each key.
+    min_compaction_lag_ms: int = 0  #: Records younger than this are never compacted.
+    max_compaction_lag_ms: int = 0  #: Records older than this are compacted, however few they are.
+    delete_retention_ms: int = 0  #: How long a tombstone is retained once it is its key's only record.
     archived: Archived | None = None
-    max_record_bytes: int = 0  #: of key, value and headers; 0: as much as the nodes take
-    key_guards: bool = False  #: conditions on a key hold though other keys were written
+    max_record_bytes: int = 0  #: The limit for key, value and headers together; 0 uses the nodes' limit.
+    key_guards: bool = False  #: Whether conditional writes detect conflicts per key instead of per partition.
 
     @property
     def created(self) -> dt.datetime:
-        """When it was created, in UTC."""
+        """The creation time, in UTC."""
         return dt.datetime.fromtimestamp(self.created_ms / 1000, dt.UTC)
 
     @property
     def records(self) -> int:
-        """How many offsets are readable in all partitions."""
+        """The sum of `records` over all partitions."""
         return sum(partition.records for partition in self.partitions)
 
 
@@ -107,42 +107,42 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class Quota:
-    """What each of some clients may do; 0: no limit."""
+    """The limits for each client that matches `clients`. 0 means no limit."""
 
-    clients: str  #: a pattern for the names in their certificates, or for their addresses
+    clients: str  #: A pattern for certificate names or client addresses.
     produce_bytes_per_s: int
     consume_bytes_per_s: int
     requests_per_s: int
-    max_groups: int  #: consumer groups that it has made
-    max_members: int  #: consumers that it has in groups
+    max_groups: int  #: How many consumer groups a client may create.
+    max_members: int  #: How many group members a client may run.
 
 
 @dataclass(frozen=True, slots=True)
 class NamedProducer:
-    """The name of an outbox, and what the cluster keeps for it."""
+    """The state that the cluster stores for an outbox."""
 
     name: str
-    mark: int  # of the last row; 0: none
-    last_ms: int  # when its last transaction was applied; 0: there was none
-    identity: str  # the client that may open it; empty: any
+    mark: int  #: The mark of the last row; 0 if there is none.
+    last_ms: int  #: When its last transaction was committed; 0 if there was none.
+    identity: str  #: The client that may open the name; empty allows any client.
     producer_id: int
     epoch: int
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member of the cluster. A learner gets the log and does not count, until it has caught up."""
+    """A member of the cluster. A learner replicates the log, but does not vote until it has caught up."""
 
     node_id: str
     peer_address: str
     learner: bool
-    directory_id: str  # of the data directory that may vote under this name; empty: none has yet
-    number: int = 0  # from 1, never used again: for protocols that name nodes by numbers
+    directory_id: str  #: The data directory that may vote under this node id; empty if none is bound yet.
+    number: int = 0  #: A number from 1 that is never reused, for protocols with numeric node ids.
 
 
 @dataclass(frozen=True, slots=True)
 class StopCheck:
-    """May a node be stopped now? `reason` says why not, or what will happen."""
+    """Whether a node can be stopped safely now. `reason` explains why not, or what would happen."""
 
     node_id: str
     safe: bool
@@ -151,9 +151,9 @@ class StopCheck:
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """A node as another one sees it; `lag` in entries, known to the leader.
+    """A node as another node sees it. Only the leader knows `lag`, which is counted in log entries.
 
-    `refused`: why it gets no connection, when it came last; empty: it was not refused.
+    `refused` is the reason why the peer's last connection was refused, or empty if it was accepted.
     """
 
     node_id: str
@@ -166,7 +166,7 @@ class PeerStatus:
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """One node. If it is not reachable, `error` says why and the rest is empty."""
+    """The status of one node. If it is unreachable, `error` says why and its state fields are empty."""
 
     node_id: str
     client_address: str
@@ -187,38 +187,38 @@ class NodeStatus:
     version: str
     uptime_ms: int
     alarms: tuple[str, ...]
-    members: tuple[Member, ...]  # as of its log
-    not_voting: str  # why its votes do not count; empty: they do
-    http_address: str = ""  # advertised; empty: nothing is served over HTTP
-    clock_ms: int = 0  # its clock when it answered; 0: a node too old to report this and the next fields
-    disk_free_bytes: int = 0  # on the log's disk
-    disk_total_bytes: int = 0  # 0: not known
-    fsync_count: int = 0  # since it started
-    fsync_p50_us: int = 0  # the median
-    fsync_p99_us: int = 0  # the 99th percentile
-    open_files: int = 0  # descriptors of its process
-    open_files_max: int = 0  # 0: no limit, or not known
-    certificate_expires_ms: int = 0  # 0: plain text
-    copies_unnoticed: str = ""  # why a copy of its data directory would not be noticed; empty: it would be
-    feature_level_max: int = 0  # the highest that it knows
-    key_ids: tuple[str, ...] = ()  # of the encryption keys that it has
-    key_id: str = ""  # of the key for new records; empty: they are stored plain
-    topics_to_rewrite: int = 0  # that may still have records under an older key
+    members: tuple[Member, ...]  #: The membership according to this node's log.
+    not_voting: str  #: Why the node does not vote; empty if it does.
+    http_address: str = ""  #: The advertised HTTP address; empty if HTTP is disabled.
+    clock_ms: int = 0  #: The node's wall clock; 0 if it is too old to report this and the later fields.
+    disk_free_bytes: int = 0  #: The free space on the log's disk.
+    disk_total_bytes: int = 0  #: The size of that disk; 0 if unknown.
+    fsync_count: int = 0  #: The number of fsyncs since the node started.
+    fsync_p50_us: int = 0  #: The median fsync latency, in microseconds.
+    fsync_p99_us: int = 0  #: The 99th percentile of the fsync latency.
+    open_files: int = 0  #: The number of open file descriptors.
+    open_files_max: int = 0  #: The limit on file descriptors; 0 if unlimited or unknown.
+    certificate_expires_ms: int = 0  #: When the node's certificate expires; 0 without TLS.
+    copies_unnoticed: str = ""  #: Why a copy of the data directory would go undetected; else empty.
+    feature_level_max: int = 0  #: The highest feature level that the node supports.
+    key_ids: tuple[str, ...] = ()  #: The encryption keys that the node has.
+    key_id: str = ""  #: The key for new records; empty if they are not encrypted.
+    topics_to_rewrite: int = 0  #: How many topics may still have records under an older key.
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterStatus:
-    """The cluster as the asked node sees it; `leader_id` is empty if it knows none."""
+    """The cluster as the responding node sees it. `leader_id` is empty if that node knows no leader."""
 
     cluster: str
     leader_id: str
     term: int
     nodes: tuple[NodeStatus, ...]
     sync_policy: str
-    feature_level: int = 0  # which features the log may have; 0: no command was applied yet
+    feature_level: int = 0  #: Determines which features the log may use; 0 before the first command.
 
     def node(self, node_id: str) -> NodeStatus:
-        """Return one node's status. Raises KeyError."""
+        """Return one node's status. Raises KeyError for an unknown id."""
         for node in self.nodes:
             if node.node_id == node_id:
                 return node
@@ -226,14 +226,14 @@ class ClusterStatus:
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The members, as the leader has them, or else the most advanced node that answered."""
+        """The members according to the leader, or else to the most up-to-date node that responded."""
         answering = [node for node in self.nodes if node.reachable]
         if not answering:
             return ()
         return max(answering, key=lambda node: (node.node_id == self.leader_id, node.commit_index)).members
 
     def peer(self, node_id: str) -> PeerStatus | None:
-        """Return how the leader sees another node; None if that is not known."""
+        """Return the leader's view of another node, or None if it is unknown."""
         leader = next((node for node in self.nodes if node.node_id == self.leader_id), None)
         peers = leader.peers if leader is not None else ()
         return next((peer for peer in peers if peer.node_id == node_id), None)

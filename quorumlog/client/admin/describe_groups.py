@@ -1,4 +1,4 @@
-"""Consumer groups, as an operator sees them."""
+"""Descriptions of consumer groups and queues, and their conversion from and to messages."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ GroupKind: TypeAlias = Literal["ordered", "queue"]
 
 @dataclass(frozen=True, slots=True)
 class GroupSummary:
-    """A consumer group in a list. `lag`: how many records it has not committed yet."""
+    """A consumer group in the result of list_groups(). `lag` is the number of uncommitted records."""
 
     name: str
     members: int
@@ -33,87 +33,86 @@ class GroupSummary:
 
 @dataclass(frozen=True, slots=True)
 class GroupMember:
-    """A consumer in a group."""
+    """A member of a consumer group."""
 
     member_id: int
     client_id: str
     host: str
     instance_id: str
-    identity: str  # of its certificate; empty: it showed none
+    identity: str  #: The name in its certificate; empty if it presented none.
     topics: tuple[str, ...]
     session_timeout_ms: int
     joined_ms: int
 
     @property
     def name(self) -> str:
-        """What people call it."""
+        """A display name: the instance id, or else "client_id@host"."""
         return self.instance_id or f"{self.client_id or 'consumer'}@{self.host}"
 
 
 @dataclass(frozen=True, slots=True)
 class GroupPartition:
-    """A partition in a group; offsets and ends are of the same moment."""
+    """A group's progress in one partition. `offset`, `start` and `end` are read at the same moment."""
 
     topic: str
     partition: int
-    offset: int | None  # where the group goes on; None: no consumer had the partition yet
+    offset: int | None  #: The committed offset; None if the partition was never assigned.
     start: int
     end: int
-    committed_ms: int  # when the offset was committed
-    member_id: int  # who reads it; 0: no one
-    next_member_id: int  # who gets it when the member has given it back; 0: it stays
-    granted_at: int  # rises with each change of the member: a fence for other systems
+    committed_ms: int  #: When the offset was committed, in milliseconds since the Unix epoch.
+    member_id: int  #: The partition's owner; 0 if it is unassigned.
+    next_member_id: int  #: The next owner, once the current one releases it; 0 if no move is pending.
+    granted_at: int  #: A fencing token for external systems, which increases with each new owner.
     metadata: str
-    stopped_at: int | None  # the record at this offset is gone, and the group waits for a seek
-    done: int = 0  # of a queue: records above `offset` that are done
-    failed: int = 0  # that have failed, and are tried again
-    stuck: int = 0  # of these, how many have failed as often as they may: there is no topic for dead letters
-    waiting_since_ms: int = 0  # when the first record was appended that is not done; 0: there is none
+    stopped_at: int | None  #: The offset of a missing record at which the group waits for a seek.
+    done: int = 0  #: In a queue, the number of completed jobs after `offset`.
+    failed: int = 0  #: The number of failed jobs that are being retried.
+    stuck: int = 0  #: How many of those have used all attempts, in a queue without a dead-letter topic.
+    waiting_since_ms: int = 0  #: The append time of the oldest unprocessed record; 0 if there is none.
 
     @property
     def lag(self) -> int:
-        """How many records are not done yet."""
+        """The number of unprocessed records."""
         return self.end - (self.start if self.offset is None else self.offset) - self.done
 
 
 @dataclass(frozen=True, slots=True)
 class GroupEvent:
-    """Something that happened in a group."""
+    """An event in a group's history, such as a member joining or a partition being reassigned."""
 
     time_ms: int
     kind: str
     member: str
     topic: str
-    partition: int  # the first
-    partitions: int  # how many; 0: it concerns none
+    partition: int  #: The first affected partition.
+    partitions: int  #: The number of affected partitions, which may be 0.
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A consumer group as one node sees it."""
+    """A consumer group or queue as one node sees it."""
 
     name: str
-    start: str  # of partitions without an offset: "earliest", "latest", or a time
+    start: str  #: Where partitions without an offset begin: "earliest", "latest" or a time.
     assignor: Assignor
-    # Deleted when it was not used for so long; 0: never; None: 30 days, or 1 if it never had a partition.
+    #: Deleted after this long unused. 0: never; None: 30 days, or 1 day if it never had a partition.
     expires_after_ms: int | None
     members: tuple[GroupMember, ...]
-    partitions: tuple[GroupPartition, ...]  # by topic and number
-    events: tuple[GroupEvent, ...]  # the last ones, oldest first
+    partitions: tuple[GroupPartition, ...]  #: Sorted by topic and partition.
+    events: tuple[GroupEvent, ...]  #: The recent events, oldest first.
     kind: GroupKind = "ordered"
-    queue: QueueSettings | None = None  # None: it is none
-    # Partitions go to others when their consumer's program has asked for no record for so long; 0: never.
-    stall_ms: int = 0
+    queue: QueueSettings | None = None  #: None unless the group is a queue.
+    stall_ms: int = 0  #: A consumer that has not polled for this long loses its partitions; 0 disables this.
 
     @property
     def lag(self) -> int:
-        """How many records are not done yet, without the delayed jobs of a queue."""
+        """The number of unprocessed records, excluding a queue's delayed jobs."""
         return sum(partition.lag for partition in self.partitions)
 
     @property
     def offsets(self) -> dict[TopicPartition, int]:
-        """Where the group goes on."""
+        """The committed offsets."""
         return {
             TopicPartition(each.topic, each.partition): each.offset
             for each in self.partitions
@@ -123,19 +122,19 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class QueueSettings:
-    """Settings and totals of a queue; 0: no limit."""
+    """A queue's settings and counters; see configure_group(). In a limit, 0 means unlimited."""
 
     max_attempts: int
-    dead_letters: str  # topic; empty: records are tried on
+    dead_letters: str  #: The dead-letter topic; if empty, jobs are retried indefinitely.
     handler_timeout_ms: int
     max_in_flight: int
     max_per_second: int
     max_age_ms: int
     weights: Mapping[str, int]
-    paused_for_ms: int | None  # None: until it is resumed; 0: it is not paused
+    paused_for_ms: int | None  #: 0 if the queue is not paused; None if it is paused until resumed.
     pause_reason: str
-    delayed: int  # jobs that were sent with a delay, and wait
-    dead: int  # records that went to the dead letters, or were ended
+    delayed: int  #: The number of delayed jobs that are waiting.
+    dead: int  #: The number of jobs that were dead-lettered or terminated.
     expired: int
 
 

@@ -33,14 +33,14 @@ class AsyncGroupAdmin(Surface):
     _connection: Connection
 
     async def list_groups(self, *, consistency: Consistency = "session") -> list[GroupSummary]:
-        """Return all consumer groups, ascending by name."""
+        """Return all consumer groups and queues, sorted by name."""
         answer = await self._connection.call(
             service_pb2.ListGroupsRequest(**freshness(self._connection, consistency))
         )
         return [_summary(each) for each in answer.groups]
 
     async def describe_group(self, name: str, *, consistency: Consistency = "session") -> Group:
-        """Return a group's members, offsets, lag and last events. Raises UnknownGroup."""
+        """Return a group's members, offsets, lag and recent events. Raises UnknownGroup."""
         request = arguments.request(
             service_pb2.DescribeGroupRequest, group=name, **freshness(self._connection, consistency)
         )
@@ -49,10 +49,11 @@ class AsyncGroupAdmin(Surface):
     async def seek_group(
         self, name: str, to: Start | Offsets, *, topics: Iterable[str] | None = None
     ) -> dict[TopicPartition, int]:
-        """Have a group go on elsewhere, also while it reads; return the new offsets. Raises UnknownGroup.
+        """Reset a group's offsets, even while it is active, and return them. Raises UnknownGroup.
 
-        `to`: an offset for each (topic, partition), or anything that a consumer's `start` may be, for all
-        partitions of the group, or of `topics`. What consumers have in hand now can no longer be committed.
+        `to` is a mapping from (topic, partition) to an offset, or any form of a consumer's `start`. The
+        latter applies to all partitions of `topics`, by default those of the group. Records that the
+        consumers have already received can no longer be committed.
         """
         offsets = to if isinstance(to, Mapping) else await self.group_offsets_at(name, to, topics=topics)
         request = arguments.request(service_pb2.SeekGroupRequest, group=name, offsets=wire_offsets(offsets))
@@ -62,7 +63,7 @@ class AsyncGroupAdmin(Surface):
     async def group_offsets_at(
         self, name: str, to: Start, *, topics: Iterable[str] | None = None
     ) -> dict[TopicPartition, int]:
-        """Return where seek_group() would have the group go on. Raises UnknownGroup."""
+        """Return the offsets that seek_group() would set, without setting them. Raises UnknownGroup."""
         if topics is None:
             group = await self.describe_group(name)
             topics = dict.fromkeys(partition.topic for partition in group.partitions)
@@ -74,9 +75,9 @@ class AsyncGroupAdmin(Surface):
         }
 
     async def commit_offsets(self, group: str, offsets: Offsets) -> None:
-        """Set offsets of partitions that no consumer of the group has. The group is made if there is none.
+        """Commit offsets for manually assigned partitions, creating the group if necessary.
 
-        For programs that choose their partitions themselves. Raises GroupFenced if a consumer has one.
+        Raises GroupFenced if a member of the group owns one of the partitions.
         """
         request = arguments.request(
             service_pb2.CommitOffsetsRequest, group=group, offsets=wire_offsets(offsets)
@@ -99,19 +100,23 @@ class AsyncGroupAdmin(Surface):
         max_age_ms: int | None = None,
         weights: Mapping[str, int] | None = None,
     ) -> None:
-        """Change the settings that are given. Raises UnknownGroup, UnknownTopic.
+        """Change the given settings of a group or queue. Raises UnknownGroup or UnknownTopic.
 
-        `start`: "earliest", "latest" or a time: where it begins in a partition that it has not read.
-        `assignor`: "sticky" moves as little as it can; "range" gives equal partition numbers of several
-        topics to one consumer. `expires_after_ms`: deleted if no one uses it for so long; 0: never;
-        "default": 30 days, or one if it never had a partition.
-        `stall_ms`: others get the partitions of a consumer whose program has asked for no record for so long;
-        0, the default: never.
+        `start`: where to begin in a partition without a committed offset: "earliest", "latest" or a time.
+        `assignor`: "sticky" moves as few partitions as possible in a rebalance; "range" assigns the same
+        partition numbers of several topics to one consumer.
+        `expires_after_ms`: delete the group after it has been unused for this long. 0 never deletes it;
+        "default" is 30 days, or 1 day if it never had a partition.
+        `stall_ms`: reassign the partitions of a consumer whose application has not polled for this long, like
+        Kafka's `max.poll.interval.ms`. 0, the default, disables this.
 
-        Of a queue; 0 is the default, or no limit. `max_attempts`: then a record goes to the topic
-        `dead_letters` ("": none). `handler_timeout_ms`: for one job, 10 minutes by default. `max_in_flight`:
-        jobs in hand, all together. `max_per_second`: jobs given out. `max_age_ms`: older records are left
-        out. `weights`: how many jobs of a topic for each one of a topic of weight 1.
+        The other settings apply to queues. 0 selects the default, or no limit.
+
+        `max_attempts`, `dead_letters`: a job that has failed this often moves to this topic; "" means none.
+        `handler_timeout_ms`: the time limit for one attempt at a job, 10 minutes by default.
+        `max_in_flight`, `max_per_second`: limit the unacknowledged jobs and the delivery rate of all workers.
+        `max_age_ms`: jobs older than this are skipped.
+        `weights`: by topic, how many of its jobs are delivered for each job of a topic with weight 1.
         """
         described = await self._current(name)
         settings = changed_settings(described.settings, start, assignor, expires_after_ms, stall_ms)
@@ -127,7 +132,7 @@ class AsyncGroupAdmin(Surface):
         await self._configure(name, settings, dead_letters)
 
     async def pause_group(self, name: str, for_ms: int | None = None, reason: str = "") -> None:
-        """Have a queue give out no jobs, for so long or until resume_group(). Raises UnknownGroup."""
+        """Stop delivering a queue's jobs, for `for_ms` or until resume_group(). Raises UnknownGroup."""
         for_ever = for_ms is None
         pause_ms = (
             FOR_EVER_MS if for_ever else arguments.whole_number("for_ms", for_ms, 1, arguments.INT64_MAX)
@@ -135,15 +140,15 @@ class AsyncGroupAdmin(Surface):
         await self._pause(name, pause_ms, arguments.text("reason", reason))
 
     async def resume_group(self, name: str) -> None:
-        """Have a queue go on. Raises UnknownGroup."""
+        """Resume delivering the jobs of a paused queue. Raises UnknownGroup."""
         await self._pause(name, 0, "")
 
     async def peek_group(
         self, name: str, which: QueuePart = "ready", *, max_records: int = 10
     ) -> list[QueuedRecord]:
-        """Return jobs of a queue that are "ready", "delayed", "in_flight" or "dead", and change nothing.
+        """Return a queue's "ready", "delayed", "in_flight" or "dead" jobs without consuming them.
 
-        Raises UnknownGroup, InvalidRequest if it is no queue.
+        `max_records` is at most 1,000. Raises UnknownGroup, or InvalidRequest if the group is not a queue.
         """
         count = arguments.whole_number("max_records", max_records, 1, 1_000)
         return await QueueView(self._connection, arguments.text("name", name)).peek(which, count)
@@ -174,7 +179,7 @@ class AsyncGroupAdmin(Surface):
         await self._connection.write(request)
 
     async def delete_group(self, name: str) -> None:
-        """Delete a group and its offsets. Raises UnknownGroup, GroupNotEmpty."""
+        """Delete a group and its offsets. Raises UnknownGroup, or GroupNotEmpty if it has members."""
         request = arguments.request(service_pb2.DeleteGroupRequest, group=name)
         await self._connection.write(request)
 

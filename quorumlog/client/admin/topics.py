@@ -49,21 +49,24 @@ class AsyncTopicAdmin(Surface):
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
-        """Create a topic. Raises TopicExists, InvalidName.
+        """Create a topic. Without retention limits, its records are retained indefinitely.
 
-        Without limits, records are kept for ever. `retention`: so long at least, a timedelta or "7d"; or
-        `retention_ms`. `retention_bytes`, `retention_records`: so much of the newest in each partition, as it
-        is stored. `max_record_bytes`: the most that a record may have in key, value and headers; it cannot
-        raise the nodes' `limits.record_bytes`. A size is a number of bytes, or text such as "10GB".
-        `config`: options by name, dotted or not, also Kafka's if they mean the same.
+        A duration is a timedelta or text such as "7d". A size is a number of bytes or text such as "10GB".
 
-        `cleanup="compact"`: of each key the newest record stays, within the limits. Records younger than
-        `min_compaction_lag` all stay; those older than `max_compaction_lag` (7 days) are compacted, however
-        few they are. A record without a value deletes its key, and stays for `delete_retention` (a day)
-        once it is all that is left of it.
-
-        `key_guards`: writes of other keys do not hold up the conditional writes of tables, nor fail a
-        transaction's expect_unchanged(). The leader then decodes each batch of the topic.
+        `cleanup`: "compact" retains only the newest record of each key. Retention limits still apply.
+        `retention`, `retention_ms`: the minimum time for which a record is retained.
+        `retention_bytes`, `retention_records`: how much of each partition's newest data is retained, in
+        stored bytes or in records.
+        `min_compaction_lag`: records younger than this are never compacted.
+        `max_compaction_lag`: records older than this (7 days by default) are compacted, however few they are.
+        `delete_retention`: how long a tombstone is retained once it is its key's only record (1 day by
+        default).
+        `max_record_bytes`: the maximum size of a record's key, value and headers together. It cannot exceed
+        the nodes' `limits.record_bytes`.
+        `key_guards`: track conflicts per key, so that writes to other keys neither delay a table's
+        conditional writes nor fail a transaction's expect_unchanged(). The leader then decodes each batch.
+        `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
+        Raises TopicExists or InvalidName.
         """
         limits = TopicLimits(
             cleanup=cleanup,
@@ -110,9 +113,9 @@ class AsyncTopicAdmin(Surface):
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
-        """Change the limits that are given; 0 or "0s": no limit any more. Others: see create_topic().
+        """Change the given settings of a topic; see create_topic(). 0 or "0s" removes a limit.
 
-        What is beyond a new limit can no longer be read within seconds. Raises UnknownTopic.
+        Records beyond a new limit become unreadable within seconds. Raises UnknownTopic.
         """
         limits = TopicLimits(
             cleanup=cleanup,
@@ -131,19 +134,19 @@ class AsyncTopicAdmin(Surface):
         return await self._change_topic(name, request)
 
     async def undo_compaction(self, name: str) -> Topic:
-        """Have all records back that the compactions of the last hour have taken out of a topic.
+        """Restore the records that compaction has removed from a topic in the last hour.
 
-        It is not compacted any more then: alter_topic(name, cleanup="compact") begins again.
+        This also disables compaction; alter_topic(name, cleanup="compact") enables it again.
         """
         request = arguments.request(service_pb2.ConfigureTopicRequest, name=name, undo_compaction=True)
         return await self._change_topic(name, request)
 
     async def add_partitions(self, name: str, partitions: int, *, force: bool = False) -> Topic:
-        """Have a topic consist of so many partitions from now on. Raises UnknownTopic.
+        """Increase a topic's partition count to `partitions`. Raises UnknownTopic.
 
-        Records with a key may go to another partition than before. Consumer groups read new partitions from
-        their first record. `force`: also of a compacted topic, where the older values of such keys stay,
-        or of one with key guards.
+        Keys may map to other partitions afterwards. Consumer groups read new partitions from their first
+        record. `force` is required for a topic with key guards, and for a compacted topic, where the old
+        values of remapped keys remain in their old partitions.
         """
         request = arguments.request(
             service_pb2.AddPartitionsRequest, name=name, partitions=partitions, force=force
@@ -151,9 +154,9 @@ class AsyncTopicAdmin(Surface):
         return await self._change_topic(name, request)
 
     async def trim_topic(self, name: str, before: Start, *, partition: int | None = None) -> Topic:
-        """Delete the records before some place, in one partition or in each. Raises UnknownTopic.
+        """Delete the records before a position, in one partition or in all. Raises UnknownTopic.
 
-        `before`: anything that a consumer's `start` may be. No one can read them any more, at once.
+        `before` takes the same forms as a consumer's `start`. The records become unreadable immediately.
         """
         where = parse_start(before, name="before")
         found = await offsets_of(self._connection, name, "session", where)
@@ -171,11 +174,11 @@ class AsyncTopicAdmin(Surface):
         return await self._change_topic(name, service_pb2.TrimTopicRequest(name=name, starts=starts))
 
     async def redact(self, name: str, partition: int, offset: int) -> Topic:
-        """Hide a record for good, such as a person's data. Raises UnknownTopic, InvalidRequest.
+        """Erase one record permanently, for example personal data. Raises UnknownTopic or InvalidRequest.
 
-        No node that has heard of it serves the record any more, and its bytes leave the disks soon after. In
-        a compacted topic the older records of its key go, too, and `undo_compaction` cannot return to an
-        earlier state any more. Backups and other topics may still have the record.
+        A node stops serving the record once it has applied the redaction, and removes the bytes from disk
+        soon after. In a compacted topic, older records with the same key are erased too, and earlier
+        compactions can no longer be undone. Backups and other topics may still contain the record.
         """
         number = arguments.partition_number(partition)
         where = arguments.whole_number("offset", offset, 0, arguments.OFFSET_MAX)
@@ -199,10 +202,7 @@ class AsyncTopicAdmin(Surface):
         key_guards: bool | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
-        """Return the topic, created if there is none; one that is there stays as it is.
-
-        Limits: see create_topic().
-        """
+        """Return a topic, creating it as create_topic() does if necessary. An existing one is unchanged."""
         deadline = self._connection.deadline()
         limits = TopicLimits(
             cleanup=cleanup,
@@ -228,7 +228,7 @@ class AsyncTopicAdmin(Surface):
         self._connection.topics.forget(name)
 
     async def describe_topic(self, name: str, *, consistency: Consistency = "session") -> Topic:
-        """Return a topic's partitions and offsets. Raises UnknownTopic."""
+        """Return a topic's settings, partitions and offsets. Raises UnknownTopic."""
         return await self._describe_topic(name, consistency, self._connection.deadline())
 
     async def _describe_topic(self, name: str, consistency: Consistency, deadline: Deadline) -> Topic:
@@ -239,13 +239,13 @@ class AsyncTopicAdmin(Surface):
         return topic_description(answer.topic)
 
     async def list_topics(self, *, consistency: Consistency = "session") -> list[Topic]:
-        """Return all topics, ascending by name."""
+        """Return all topics, sorted by name."""
         request = service_pb2.ListTopicsRequest(**freshness(self._connection, consistency))
         answer = await self._connection.call(request)
         return [topic_description(topic) for topic in answer.topics]
 
     async def measure_topic(self, name: str) -> tuple[PartitionMeasure, ...]:
-        """Return how much of a topic the asked node stores, and from when to when. Raises UnknownTopic."""
+        """Return each partition's size and time range on the responding node. Raises UnknownTopic."""
         request = arguments.request(
             service_pb2.MeasureTopicRequest, name=name, after=[self._connection.session]
         )
@@ -264,18 +264,18 @@ class AsyncTopicAdmin(Surface):
     # Offsets. `consistency` as for a consumer.
 
     async def beginning_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
-        """Return each partition's first readable offset."""
+        """Return the first readable offset of each partition. Raises UnknownTopic."""
         return await offsets_of(self._connection, topic, consistency, EARLIEST)
 
     async def end_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
-        """Return each partition's offset after the last readable record."""
+        """Return the offset after the last readable record of each partition. Raises UnknownTopic."""
         return await offsets_of(self._connection, topic, consistency, LATEST)
 
     async def offsets_for_time(
         self, topic: str, moment: Moment, *, consistency: Consistency = "session"
     ) -> dict[int, int]:
-        """Return each partition's first offset appended at or after `moment`, or its end.
+        """Return each partition's first offset appended at or after `moment`, or else its end offset.
 
-        `moment`: a datetime, milliseconds since 1970, or how long ago: a timedelta or "-1h30m".
+        `moment`: a datetime, milliseconds since the Unix epoch, or an age such as "-1h30m" or a timedelta.
         """
         return await offsets_of(self._connection, topic, consistency, parse_moment(moment))

@@ -12,41 +12,41 @@ from quorumlog.proto import entry_pb2, service_pb2
 
 @dataclass(frozen=True, slots=True)
 class Rights:
-    """Roles, and what they are for. Patterns: * stands for any characters."""
+    """A set of roles and the resources they apply to. In a pattern, * matches any characters."""
 
-    roles: tuple[str, ...]  #: produce, consume, admin, redact; in a grant also those that were made
-    topics: tuple[str, ...] = ()  #: none: all topics, and the whole cluster
-    groups: tuple[str, ...] = ()  #: none: all groups if `topics` has none, else no group
-    producers: tuple[str, ...] = ()  #: the same for names of producers
+    roles: tuple[str, ...]  #: "produce", "consume", "admin" or "redact"; in a grant, also custom roles.
+    topics: tuple[str, ...] = ()  #: Empty means all topics and the whole cluster.
+    groups: tuple[str, ...] = ()  #: Empty means all groups if `topics` is empty, and otherwise none.
+    producers: tuple[str, ...] = ()  #: Names of producers; empty has the same meaning as in `groups`.
 
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Rights that some clients have."""
+    """An ACL entry: the rights of the clients that match a pattern."""
 
     grant_id: int
-    clients: str  #: a pattern for the names in their certificates
+    clients: str  #: A pattern for user names and the names in client certificates.
     rights: Rights
 
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """A client that signs in with a password or a token."""
+    """A client identity that authenticates with a password or a token."""
 
     name: str
-    mechanisms: tuple[str, ...]  #: of its verifiers: SCRAM-SHA-256, SCRAM-SHA-512
-    changed_ms: int  #: when its password or token was set
-    expires_ms: int = 0  #: when its token stops working; 0: never
+    mechanisms: tuple[str, ...]  #: The mechanisms with a stored verifier: SCRAM-SHA-256, SCRAM-SHA-512.
+    changed_ms: int  #: When the password or token was set, in milliseconds since the Unix epoch.
+    expires_ms: int = 0  #: When the token expires; 0 means never.
 
 
 @dataclass(frozen=True, slots=True)
 class AccessCheck:
-    """Whether a client may do something."""
+    """The result of check_access()."""
 
-    client: str  #: empty: nodes do not know their clients, since there is no TLS
+    client: str  #: The client's name; empty without TLS, where nodes cannot identify clients.
     allowed: bool
     reason: str
-    roles: tuple[str, ...] = ()  #: that it has for anything, if no role was asked for
+    roles: tuple[str, ...] = ()  #: The client's roles for any resource, if the check named no role.
 
 
 def wire_rights(

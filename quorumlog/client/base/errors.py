@@ -1,54 +1,30 @@
-"""Errors, grouped by what the caller can do. Foreign errors (gRPC's) become these in translate.py.
+"""The client's errors, grouped by what the caller can do about them.
 
     QuorumlogError
-      Unavailable            no node could take the request now: the same request may work later
-        ConnectionFailed       no endpoint answered at all; `attempts` says why each one failed
-        NoLeader               the cluster is electing, or has no majority
-        NotLeader              another node leads (followed by the client itself; seen only with route="any")
-        Busy                   the server's queue is full
-        NoSpace                the server's disk is full
-        Dropped                a new leader put another entry in its place
-        SlowReader             a stream's answers were not read for too long (a consumer goes on by itself)
-        ShuttingDown           the node is stopping
-        KeyMissing             the node lacks an encryption key
-        NotCaughtUp            a session read met a replica that lags
-        NotConfirmed           a linearizable read met a node that no majority confirms
-        Timeout                no node answered in time; nothing was written
-      OutcomeUnknown         a write may or may not have been applied
-        DeliveryTimeout        records were not acknowledged within the delivery timeout
-      InvalidRequest         the request can never work as it is
-        WrongType              an argument has another type than is expected: a TypeError, too
-        UnknownTopic, UnknownPartition, TopicExists, InvalidName
-        TopicReplaced          an UnknownTopic: a new topic has the name of one that was read
-        RecordTooLarge, InvalidBatch, UnknownOption, Unsupported, UnknownNode, WrongCluster
-        TransactionTooLarge    a transaction is above a limit
-      GuardFailed            a condition of the write does not hold; has `expected` and `actual`
-      AlreadyDone            an outbox has sent this before; has `mark`
-      MembershipRefused      the members cannot be changed so, or not now
-      TransferFailed         leadership stays, or went to another node than was asked
-      PermissionDenied       the certificate's owner is not granted this
-      Unauthenticated        the certificate, password or token is not valid for the cluster
-      OffsetOutOfRange       before the log's start or after its end; has `earliest` and `latest`
-      DeletesMissed          a strict consumer of a compacted topic may have read values that are deleted
-      LogFailed              an embedded log has stopped: its disk failed, or its directory is gone
-      DirectoryRefused       a directory cannot be opened as an embedded log; nothing was changed
-        DirectoryLocked        another process, or this one, has it open
-      DataDamaged            the asked replica's bytes are damaged: another replica may have good ones
-      ProducerError          the producer's place in its stream is lost
-        ProducerFenced         a newer epoch of the same producer is at work: stop this one
-        UnknownProducer        the cluster has forgotten it
-        OutOfSequence          a batch before this one is missing
-      DeliveryFailed         flush() or close(): records were not delivered; has `count` and `errors`
-      EncodingFailed         records could not be made into a batch; `__cause__` says why
-      DeserializationFailed  a record that the consumer's deserializer cannot read; has `record` and `part`
-      BufferTimeout          no room in the producer's buffer within the time given
-      ClientClosed           the client, producer or consumer was closed
-        ForkedClient           it was made before this process was forked, or gRPC cannot work in this process
-        WrongEventLoop         a client is used on another event loop than its own, or cannot have one
-      MissingExtra           a package is not installed; the message has the line that installs it
+      Unavailable          the same request may succeed later
+        ConnectionFailed, NoLeader, NotLeader, Busy, NoSpace, Dropped, SlowReader, ShuttingDown,
+        KeyMissing, NotCaughtUp, NotConfirmed, Timeout
+      OutcomeUnknown       a write may or may not have been applied
+        DeliveryTimeout
+      InvalidRequest       the request cannot succeed unless it is changed
+        WrongType, UnknownOption, Unsupported, UnknownNode, WrongCluster, UnknownGroup,
+        UnknownTopic (TopicReplaced), UnknownPartition, TopicExists, InvalidName,
+        RecordTooLarge, TransactionTooLarge, InvalidBatch (UnreadableBatch)
+      ProducerError        the cluster rejects the producer's id, epoch or sequence number
+        ProducerFenced, UnknownProducer, OutOfSequence
+      ClientClosed         the object can no longer be used
+        ForkedClient, WrongEventLoop
+      DirectoryRefused     a directory cannot be opened as an embedded log
+        DirectoryLocked
 
-Every error has `code` (the wire's reason), `retriable` (the same request may work later; the client has
-already retried within its timeouts), `outcome_unknown`, `hint` (what to do next) and `attempts`.
+The other errors derive directly from QuorumlogError:
+
+    writing          GuardFailed, AlreadyDone, DeliveryFailed, EncodingFailed, BufferTimeout
+    reading          OffsetOutOfRange, DeletesMissed, DataDamaged, DeserializationFailed
+    groups           GroupFenced, GroupNotEmpty, UnknownMember
+    access           PermissionDenied, Unauthenticated
+    administration   MembershipRefused, TransferFailed
+    environment      LogFailed, MissingExtra
 """
 
 from __future__ import annotations
@@ -74,7 +50,7 @@ def records_were(count: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """One endpoint that was asked, and why it failed."""
+    """An address that the client tried, and why the attempt failed."""
 
     address: str
     cause: str
@@ -84,7 +60,14 @@ class Attempt:
 
 
 class QuorumlogError(Exception):
-    """Root of all errors of the client."""
+    """The base class of all client errors.
+
+    `code`: the error's reason code on the wire.
+    `retriable`: whether the same request may succeed later. The client has already retried within its
+    timeouts.
+    `outcome_unknown`: whether a write may have been applied despite the error.
+    `hint`, `attempts`: a suggested next step, and the Attempt at each address.
+    """
 
     __slots__ = ("_hidden_cause",)  # beside __dict__: pickling and copying leave it behind
 
@@ -113,11 +96,11 @@ class QuorumlogError(Exception):
 
     @property
     def cause(self) -> BaseException | None:
-        """The underlying error, such as gRPC's; None: there is none."""
+        """The underlying exception, such as a gRPC error, or None."""
         return self.__cause__ or self._hidden_cause
 
     def hide_cause(self) -> None:
-        """Keep the cause out of the traceback, unless it can tell the caller more than the message does."""
+        """Omit the cause from the traceback, unless it tells the caller more than the message."""
         if not (self.shows_cause or type(self) is QuorumlogError):  # the root itself stands for a bug
             self._hidden_cause, self.__cause__ = self.cause, None
         self.__suppress_context__ = self.__cause__ is not None
@@ -130,7 +113,7 @@ class QuorumlogError(Exception):
 
 
 class Unavailable(QuorumlogError):
-    """No node could take the request now."""
+    """No node can serve the request now. It may succeed later."""
 
     code = "UNAVAILABLE"
     retriable = True
@@ -138,7 +121,7 @@ class Unavailable(QuorumlogError):
 
 
 class ConnectionFailed(Unavailable):
-    """No endpoint answered."""
+    """No node responded. `attempts` has the failure of each address."""
 
     code = "CONNECTION_FAILED"
     default_hint = "check that the nodes run, and the addresses given"
@@ -152,7 +135,7 @@ class NoLeader(Unavailable):
 
 
 class NotLeader(Unavailable):
-    """Another node leads: `leader_address`, if it is known."""
+    """The node is not the leader. The client normally follows this redirect itself."""
 
     code = "NOT_LEADER"
 
@@ -168,26 +151,26 @@ class NotLeader(Unavailable):
 
 
 class Busy(Unavailable):
-    """The server's queue of proposals is full, or it has too many calls in flight."""
+    """The node is overloaded: its proposal queue is full, or it has too many requests in flight."""
 
     code = "BUSY"
 
 
 class NoSpace(Unavailable):
-    """The server's disk is full."""
+    """The node's disk is full."""
 
     code = "NO_SPACE"
     default_hint = "free disk space on the nodes: see the alarms in `quorumlog cluster status`"
 
 
 class Dropped(Unavailable):
-    """A new leader put another entry in its place: surely not applied."""
+    """A new leader overwrote the write's log entry, so the write was not applied."""
 
     code = "DROPPED"
 
 
 class SlowReader(Unavailable):
-    """The answers of a stream were not read for too long."""
+    """The node closed a stream whose responses were not being read. A consumer resumes by itself."""
 
     code = "SLOW_READER"
 
@@ -199,7 +182,7 @@ class ShuttingDown(Unavailable):
 
 
 class NotCaughtUp(Unavailable):
-    """The replica has not applied the writes that the session asks for, within the time given."""
+    """A session read timed out on a replica that has not yet applied the session's writes."""
 
     code = "NOT_CAUGHT_UP"
 
@@ -212,14 +195,14 @@ class KeyMissing(Unavailable):
 
 
 class NotConfirmed(Unavailable):
-    """No majority confirmed the leader within the time given: the newest records cannot be known."""
+    """A linearizable read timed out because no majority confirmed the leader."""
 
     code = "NOT_CONFIRMED"
     default_hint = "a majority of the nodes must run and reach each other: see `quorumlog cluster status`"
 
 
 class Timeout(Unavailable):
-    """No node answered within the time given. Only reads end so: of a write the outcome may be unknown."""
+    """No node responded in time. A write that may have been applied raises OutcomeUnknown instead."""
 
     code = "TIMEOUT"
     default_hint = "see which nodes answer: `quorumlog cluster status`"
@@ -235,7 +218,7 @@ class OutcomeUnknown(QuorumlogError):
 
 
 class DeliveryTimeout(OutcomeUnknown):
-    """Not acknowledged in time; `outcome_unknown` is False if the records were surely not applied."""
+    """Records were not acknowledged in time. If `outcome_unknown` is False, they were not appended."""
 
     code = "DELIVERY_TIMEOUT"
     retriable = False
@@ -249,28 +232,28 @@ class DeliveryTimeout(OutcomeUnknown):
 
 
 class InvalidRequest(QuorumlogError):
-    """The request can never work as it is."""
+    """The request is invalid, so retrying it cannot succeed."""
 
     code = "BAD_REQUEST"
 
 
 class WrongType(InvalidRequest, TypeError):
-    """An argument of another type than is expected: a TypeError, too."""
+    """An argument has the wrong type. This is also a TypeError."""
 
     code = "WRONG_TYPE"
 
 
 class UnknownTopic(InvalidRequest):
-    """There is no topic of that name; the message names one that looks like it, if there is one."""
+    """The topic does not exist. The message suggests a similar name, if there is one."""
 
     code = "UNKNOWN_TOPIC"
     default_hint = "create it: client.create_topic('NAME')"
 
 
 class TopicReplaced(UnknownTopic):
-    """The topic was deleted, and a new one has its name: its offsets began again.
+    """The topic was deleted and recreated, so its offsets have restarted.
 
-    A consumer that reads on after this error reads the new topic, from the consumer's `start`.
+    A consumer that continues after this error reads the new topic from its `start`.
     """
 
     code = "TOPIC_REPLACED"
@@ -288,48 +271,48 @@ class TopicReplaced(UnknownTopic):
 
 
 class UnknownPartition(InvalidRequest):
-    """The topic has no partition of that number."""
+    """The topic has no partition with that number."""
 
     code = "UNKNOWN_PARTITION"
 
 
 class TopicExists(InvalidRequest):
-    """There is a topic of that name already."""
+    """A topic with that name already exists."""
 
     code = "TOPIC_EXISTS"
 
 
 class InvalidName(InvalidRequest):
-    """A topic's name is 1 to 249 of A-Z a-z 0-9 . _ - and neither '.' nor '..'."""
+    """A topic name must have 1 to 249 characters from A-Z a-z 0-9 . _ - and must not be '.' or '..'."""
 
     code = "BAD_NAME"
 
 
 class RecordTooLarge(InvalidRequest):
-    """A record or batch is above the limit."""
+    """A record or batch exceeds the size limit."""
 
     code = "BATCH_TOO_LARGE"
 
 
 class TransactionTooLarge(InvalidRequest):
-    """A transaction is in one entry of the log: it holds 12 MiB, and 4,096 partitions and conditions."""
+    """A transaction exceeds the limits of one log entry: 12 MiB, or 4,096 partitions and conditions."""
 
     code = "TRANSACTION_TOO_LARGE"
     default_hint = "split it: nothing in it can wait for the rest then"
 
 
 class InvalidBatch(InvalidRequest):
-    """A batch contradicts itself or its checksum."""
+    """A batch is malformed or fails its checksum."""
 
     code = "BAD_BATCH"
 
 
 class UnreadableBatch(InvalidBatch):
-    """A stored batch cannot be unpacked: its producer built it wrong, or this client lacks its encoding.
+    """A stored batch cannot be decoded: it is malformed, or this client does not support its encoding.
 
-    `offset` is that of its first record, `next_offset` that behind its last; `raw` has the body's bytes as
-    they are stored, `header` says how they are packed. The consumer's position is still the batch; reading
-    on goes behind it.
+    The batch spans the offsets from `offset` up to, but excluding, `next_offset`. `raw` is its stored body,
+    and `header` describes the encoding. The consumer's position is still at the batch; the next read skips
+    it.
     """
 
     code = "UNREADABLE_BATCH"
@@ -354,51 +337,50 @@ class UnreadableBatch(InvalidBatch):
 
 
 class UnknownOption(InvalidRequest):
-    """An option or argument that does not exist, or a value that it cannot have."""
+    """An option or argument does not exist, or has an invalid value."""
 
     code = "UNKNOWN_OPTION"
 
 
 class Unsupported(InvalidRequest):
-    """The server does not know the request: another version, or not a quorumlog node."""
+    """The server does not support the request: it runs another version, or is not a quorumlog node."""
 
     code = "UNSUPPORTED"
     default_hint = "check that the address is a quorumlog client port and that versions match"
 
 
 class UnknownNode(InvalidRequest):
-    """No member of the cluster has that name."""
+    """No member of the cluster has that node id."""
 
     code = "UNKNOWN_NODE"
     default_hint = "see the members: quorumlog cluster members"
 
 
 class WrongCluster(InvalidRequest):
-    """A node belongs to another cluster than was named, or than the client has reached; nothing was done."""
+    """A node rejected the request because it is not in the configured or first-contacted cluster."""
 
     code = "WRONG_CLUSTER"
     default_hint = "give the addresses of one cluster; `quorumlog cluster status` says which one a node is of"
 
 
 class MembershipRefused(QuorumlogError):
-    """The members cannot be changed so, or not now: the message says why. Nothing was changed."""
+    """The membership change is not allowed, or not at the moment, and was not made. The message says why."""
 
     code = "MEMBERSHIP_REFUSED"
     default_hint = "see the members, and which of them answer: quorumlog cluster members"
 
 
 class TransferFailed(QuorumlogError):
-    """Leadership stays, or went to another node than was asked: the message says how far it came."""
+    """Leadership did not move to the requested node. The message says how far the transfer got."""
 
     code = "TRANSFER_FAILED"
     default_hint = "see who leads and who lags: quorumlog cluster members"
 
 
 class GuardFailed(QuorumlogError):
-    """A condition of the write does not hold: read again, and decide again. Nothing was written.
+    """A condition (guard) of the write does not hold, so nothing was written. Read again before retrying.
 
-    For an expected end: `expected` is the offset that the next record was to get, `actual` the one that it
-    would get. For an unchanged key: the offset that you gave, and the end of the partition.
+    `expected` is the offset that you passed, and `actual` is the partition's current end offset.
     """
 
     code = "GUARD_FAILED"
@@ -406,63 +388,63 @@ class GuardFailed(QuorumlogError):
 
     @property
     def expected(self) -> int:
-        """The expected offset, or -1."""
+        """The offset in the condition, or -1 if it is unknown."""
         return int(self.metadata.get("expected", -1))
 
     @property
     def actual(self) -> int:
-        """The offset that the next record gets, or -1."""
+        """The partition's end offset, or -1 if it is unknown."""
         return int(self.metadata.get("actual", -1))
 
 
 class AlreadyDone(QuorumlogError):
-    """The log has this already, from an earlier transaction of this name: see `mark`. Nothing was written."""
+    """An earlier transaction already committed this outbox mark or job, so nothing was written."""
 
     code = "ALREADY_DONE"
 
     @property
     def mark(self) -> int:
-        """The highest mark of the name."""
+        """The outbox's highest mark."""
         return int(self.metadata.get("mark", 0))
 
 
 class GroupFenced(QuorumlogError):
-    """Another consumer of the group has the partition now: what was in hand of it is that one's to do."""
+    """The partition was reassigned to another consumer, which will process its uncommitted records."""
 
     code = "FENCED_MEMBER"
     default_hint = "see why: quorumlog group explain"
 
 
 class UnknownGroup(InvalidRequest):
-    """There is no consumer group of this name."""
+    """The consumer group does not exist."""
 
     code = "UNKNOWN_GROUP"
     default_hint = "see which there are: quorumlog group ls"
 
 
 class GroupNotEmpty(QuorumlogError):
-    """The group has consumers; nothing was deleted."""
+    """The group was not deleted because it still has members."""
 
     code = "GROUP_NOT_EMPTY"
     default_hint = "stop its consumers first; who they are: quorumlog group describe"
 
 
 class UnknownMember(QuorumlogError):
-    """The consumer is no member of its group any more. The client joins again by itself."""
+    """The consumer is no longer a member of its group. The client rejoins automatically."""
 
     code = "UNKNOWN_MEMBER"
     retriable = True
 
 
 class PermissionDenied(QuorumlogError):
-    """The certificate's owner is not granted this request; nothing was done."""
+    """No grant allows this client to make the request, so it was not executed."""
 
     code = "PERMISSION_DENIED"
     default_hint = "ask the cluster's administrator for a grant to the name in your certificate"
 
 
 class Unauthenticated(QuorumlogError):
-    """The certificate names no client of this cluster or has expired, or the password or token is wrong."""
+    """The certificate has expired or names no client of this cluster, or the password or token is wrong."""
 
     code = "UNAUTHENTICATED"
     default_hint = "use a valid certificate (`quorumlog certs client --help`), password or token"
@@ -475,26 +457,26 @@ class OffsetOutOfRange(QuorumlogError):
 
     @property
     def earliest(self) -> int:
-        """First readable offset, or -1 if the server did not say."""
+        """The first readable offset, or -1 if the node did not report it."""
         return int(self.metadata.get("earliest", -1))
 
     @property
     def latest(self) -> int:
-        """Offset after the last readable record, or -1 if the server did not say."""
+        """The offset after the last readable record, or -1 if the node did not report it."""
         return int(self.metadata.get("latest", -1))
 
     @property
     def token(self) -> Token:
-        """The state that this was said of: an older one may not have `earliest` yet."""
+        """The log position of this response. A replica that is behind it may not have `earliest` yet."""
         from quorumlog.proto.token import Token
 
         return Token.parse(self.metadata.get("token", ""))
 
 
 class DeletesMissed(QuorumlogError):
-    """A `strict` consumer of a compacted topic may have read values whose deletion it will never see.
+    """A `strict` consumer of a compacted topic may have missed tombstones for values that it has read.
 
-    It took longer than the topic's `delete_retention` to get here. Forget what it has read, and begin again.
+    It fell behind by more than the topic's `delete_retention`. Discard what it has read, and start over.
     """
 
     code = "DELETES_MISSED"
@@ -502,17 +484,17 @@ class DeletesMissed(QuorumlogError):
 
 
 class DataDamaged(QuorumlogError):
-    """The replica's bytes are damaged; it does not serve them."""
+    """The replica's copy of the data is corrupt and is not served. Another replica may have a good one."""
 
     code = "DATA_DAMAGED"
     retriable = True  # another replica may have good bytes
 
 
 class LogFailed(QuorumlogError):
-    """An embedded log has stopped for good: the state of its disk is unknown until it is opened again.
+    """An embedded log has stopped because its disk failed or its directory is gone. Close and reopen it.
 
-    Acknowledged records are safe, unless the directory was deleted; those under way may have been appended or
-    not.
+    Acknowledged records are safe unless the directory was deleted. Those in flight may or may not be
+    appended.
     """
 
     code = "LOG_FAILED"
@@ -521,44 +503,44 @@ class LogFailed(QuorumlogError):
 
 
 class DirectoryRefused(QuorumlogError):
-    """A directory cannot be opened as an embedded log; nothing in it was changed."""
+    """The directory cannot be opened as an embedded log. It was not modified."""
 
     code = "DIRECTORY_REFUSED"
 
 
 class DirectoryLocked(DirectoryRefused):
-    """Another process, or this one, has the directory open."""
+    """The directory is already open, in this process or another."""
 
     code = "DIRECTORY_LOCKED"
     default_hint = "one process at a time opens it; several can share a node: `quorumlog serve`"
 
 
 class ProducerError(QuorumlogError):
-    """The producer's place in its stream is lost."""
+    """The cluster rejects the producer's id, epoch or sequence number."""
 
     code = "PRODUCER_ERROR"
 
 
 class ProducerFenced(ProducerError):
-    """A newer epoch of this producer is at work."""
+    """A newer epoch of the same producer has taken over. Stop this one."""
 
     code = "FENCED_PRODUCER"
 
 
 class UnknownProducer(ProducerError):
-    """The cluster has forgotten this producer id."""
+    """The cluster does not know this producer, or has expired it."""
 
     code = "UNKNOWN_PRODUCER"
 
 
 class OutOfSequence(ProducerError):
-    """A batch before this one is missing from the log."""
+    """The producer's sequence numbers have a gap: an earlier batch is missing from the log."""
 
     code = "OUT_OF_SEQUENCE"
 
 
 class DeliveryFailed(QuorumlogError):
-    """Records were not delivered: how many, and the distinct reasons (at most ten)."""
+    """flush() or close() found `count` undelivered records. `errors` has up to ten distinct causes."""
 
     code = "DELIVERY_FAILED"
 
@@ -575,16 +557,16 @@ class DeliveryFailed(QuorumlogError):
 
 
 class EncodingFailed(QuorumlogError):
-    """Records could not be made into a batch (`__cause__`: a codec, memory, a bug); others are sent."""
+    """Records could not be encoded as a batch; see `__cause__`. Other batches are still sent."""
 
     code = "ENCODING_FAILED"
     shows_cause = True
 
 
 class DeserializationFailed(QuorumlogError):
-    """A deserializer raised (`__cause__`): `record` has the bytes, `part` is "key" or "value".
+    """A deserializer raised `__cause__`. `record` has the raw bytes, and `part` is "key" or "value".
 
-    The consumer's position is still this record; reading on goes behind it.
+    The consumer's position is still at this record; the next read skips it.
     """
 
     code = "DESERIALIZATION_FAILED"
@@ -605,35 +587,35 @@ class DeserializationFailed(QuorumlogError):
 
 
 class BufferTimeout(QuorumlogError):
-    """The producer's buffer had no room within the time given: nothing of the record was taken."""
+    """The producer's buffer stayed full for `delivery_timeout_ms`, so the record was not accepted."""
 
     code = "BUFFER_TIMEOUT"
     retriable = True
 
 
 class ClientClosed(QuorumlogError):
-    """The client, producer or consumer was closed before or while it was used."""
+    """The client, producer or consumer was closed before or during the call."""
 
     code = "CLIENT_CLOSED"
 
 
 class ForkedClient(ClientClosed):
-    """The client was made before this process was forked, or gRPC cannot start again in it."""
+    """The client was created before the process forked, or gRPC cannot restart in the child."""
 
     code = "FORKED_CLIENT"
 
 
 class WrongEventLoop(ClientClosed):
-    """An AsyncClient belongs to the event loop that first used it; under gevent no loop can run."""
+    """An AsyncClient was used from a second event loop, or gevent prevents the client's loop from running."""
 
     code = "WRONG_EVENT_LOOP"
     default_hint = "make one AsyncClient per event loop, or use Client, which has a loop of its own"
 
 
 class MissingExtra(QuorumlogError):
-    """A package is not installed that only some programs need; the message has the line that installs it.
+    """An optional dependency is not installed. The message has the command that installs it.
 
-    A consumer stays where it is until it can read on: no record is left out.
+    A consumer that raises this keeps its position, so no record is skipped.
     """
 
     code = "MISSING_EXTRA"

@@ -16,11 +16,11 @@ class RecordMetadata(NamedTuple):
     topic: str
     partition: int
     offset: int
-    timestamp_ms: int  #: the leader's time when it was appended
-    token: Token  #: with `after=` it, any client sees this write; str() is its text form
+    timestamp_ms: int  #: The leader's append time, in milliseconds since the Unix epoch.
+    token: Token  #: Any client that passes this as `after=` sees the write. str() gives its text form.
     raft_term: int
-    duplicate: bool  #: a re-send of a record that had been appended before
-    sync_policy: str  #: the policy behind the acknowledgement: "always", "interval" or "os"
+    duplicate: bool  #: Whether a retry was acknowledged for a record that was already appended.
+    sync_policy: str  #: The `log.sync` policy of the acknowledgement: "always", "interval" or "os".
 
     @property
     def raft_index(self) -> int:
@@ -30,7 +30,7 @@ class RecordMetadata(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class BatchMetadata:
-    """The positions of `count` acknowledged records: offset, offset + 1, ..."""
+    """The position of `count` acknowledged records from `offset` on. For the fields, see RecordMetadata."""
 
     topic: str
     partition: int

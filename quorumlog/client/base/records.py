@@ -22,24 +22,24 @@ _LATEST = dt.datetime.max.replace(tzinfo=dt.UTC)
 
 
 class Record(NamedTuple, Generic[K, V]):
-    """One record at its place. A value of None is a tombstone; a key of None is no key.
+    """A consumed record. A value of None is a tombstone, and a key of None means that it has no key.
 
-    K and V are the types that the consumer's deserializers return; without them both are bytes.
+    K and V are the types that the consumer's deserializers return, by default bytes.
     """
 
     topic: str
     partition: int
     offset: int
-    timestamp_ms: int  #: as the producer gave it; since 1970, UTC
-    append_time_ms: int  #: the leader's time when it was appended
+    timestamp_ms: int  #: The producer's timestamp, in milliseconds since the Unix epoch.
+    append_time_ms: int  #: The leader's time when it appended the record.
     key: K | None
     value: V | None
-    headers: tuple[tuple[str, bytes], ...]  #: in the order given; names may repeat
-    fence: int = 0  #: of the consumer that has the partition in its group: it rises with each owner, and seek
+    headers: tuple[tuple[str, bytes], ...]  #: In the producer's order. Names may repeat.
+    fence: int = 0  #: In a group, a fencing token that increases with each new owner and each seek.
 
     @property
     def datetime(self) -> dt.datetime:
-        """The producer's timestamp, in UTC. Out of Python's years 1 to 9999 it is the nearest in them."""
+        """The producer's timestamp in UTC, clamped to the years 1 to 9999."""
         try:
             return _EPOCH + dt.timedelta(milliseconds=self.timestamp_ms)
         except OverflowError:
@@ -48,9 +48,9 @@ class Record(NamedTuple, Generic[K, V]):
 
 @dataclass(frozen=True, slots=True)
 class RecordBatch:
-    """Consecutive records as they were sent together, column by column: the fast way to read.
+    """Consecutive records of one produced batch, stored as columns for fast reading.
 
-    `values[i]`, `offset(i)` and so on belong together, for i from 0 to len(batch) - 1.
+    `keys[i]`, `values[i]`, `offsets[i]` and `timestamps_ms[i]` describe the same record.
     """
 
     topic: str
@@ -60,14 +60,14 @@ class RecordBatch:
     columns: BatchColumns
     first: int = 0  #: positions in the columns: earlier records were not asked for
     last: int = 0  #: one after the last one wanted
-    fence: int = 0  #: see Record
+    fence: int = 0  #: The fencing token; see `Record.fence`.
 
     def __len__(self) -> int:
         return self.last - self.first
 
     @property
     def values(self) -> Sequence[bytes | None]:
-        """The values."""
+        """The values as bytes; None is a tombstone."""
         return self.columns.values[self.first : self.last]
 
     @property
@@ -78,7 +78,7 @@ class RecordBatch:
 
     @property
     def offsets(self) -> Sequence[int]:
-        """The offsets, rising."""
+        """The offsets, in ascending order."""
         deltas = self.columns.offset_deltas[self.first : self.last]
         if isinstance(deltas, range):
             return range(self.base_offset + deltas.start, self.base_offset + deltas.stop)
@@ -86,14 +86,14 @@ class RecordBatch:
 
     @property
     def timestamps_ms(self) -> Sequence[int]:
-        """The producer's timestamps."""
+        """The producer's timestamps, in milliseconds since the Unix epoch."""
         first_ms = self.columns.first_timestamp_ms
         if not self.columns.timestamp_deltas:
             return [first_ms] * len(self)
         return [first_ms + delta for delta in self.columns.timestamp_deltas[self.first : self.last]]
 
     def records(self) -> Iterator[Record]:
-        """Iterate over the records."""
+        """Iterate over the batch as Record objects."""
         if len(self) > _RECORDS_AT_ONCE:
             parts = map(self._part, range(self.first, self.last, _RECORDS_AT_ONCE))
             return chain.from_iterable(map(RecordBatch.records, parts))

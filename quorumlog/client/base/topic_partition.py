@@ -10,9 +10,9 @@ from quorumlog.client.base.errors import WrongType
 
 
 class TopicPartition(NamedTuple):
-    """A partition of a topic. It is a tuple: every method that takes one takes ("orders", 0) as well.
+    """A (topic, partition) tuple. Every method that accepts one also accepts ("orders", 0).
 
-    Methods that take `topic, partition` take it with a star: consumer.position(*place).
+    Unpack it for methods with separate `topic` and `partition` arguments: consumer.position(*pair).
     """
 
     topic: str

@@ -21,12 +21,13 @@ Stamp: TypeAlias = tuple[tuple[int, int, int], ...]  # changes when a file is re
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """TLS: the path of the authority's certificate, and one way to identify the client.
+    """TLS settings: the CA certificate, and exactly one way to authenticate the client.
 
-    `cert` and `key`: paths of its certificate and key; `quorumlog certs` makes them. A file that was replaced
-    serves new connections; those that are open stay.
-
-    `user` and `password`, or `token`: see `quorumlog user`. Connect to the nodes' login ports with these.
+    `ca`: the path of the CA certificate.
+    `cert`, `key`: the paths of the client's certificate and private key, for mutual TLS; `quorumlog certs`
+    creates them. New connections pick up replaced files, and open connections are unaffected.
+    `user`, `password`, `token`: a user with its password, or a token; see `quorumlog user`. With these,
+    connect to the nodes' login ports.
     """
 
     ca: str | os.PathLike[str]

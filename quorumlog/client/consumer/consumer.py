@@ -86,15 +86,17 @@ def _membership(
 
 
 class AsyncConsumer(Surface, Generic[K, V]):
-    """Reads records in the order of their offsets, partition by partition. Made by AsyncClient.consumer().
+    """Reads the records of each partition in offset order. Create it with AsyncClient.consumer().
 
         async with client.consumer("orders") as consumer:
             async for record in consumer:
                 ...
 
-    Reads any replica, and goes on at the next offset on another one when a node goes away. Raises
-    UnknownTopic, OffsetOutOfRange, DataDamaged; ConnectionFailed when no node answers any more;
-    DeserializationFailed for a record that its deserializer cannot read: reading on goes behind it.
+    It can read from any replica, and resumes at the next offset on another one if a node fails. Reads raise
+    UnknownTopic, OffsetOutOfRange, DataDamaged, or ConnectionFailed if no node responds. After
+    DeserializationFailed, the next read skips the offending record.
+
+    Methods such as pause() default to all assigned partitions.
     """
 
     def __init__(
@@ -140,7 +142,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         await self._end()
 
     async def start(self) -> None:
-        """Find where to start, and begin to read. The first read does it if you do not."""
+        """Resolve the start offsets and begin fetching. The first read calls this if you do not."""
         async with self._reading.assigning:
             self._check_open()
             if self._started:
@@ -161,9 +163,9 @@ class AsyncConsumer(Surface, Generic[K, V]):
         await self._reading.assign_topics([each for each in self._topics if isinstance(each, str)])
 
     async def subscribe(self, topics: TopicChoice | Iterable[TopicChoice]) -> None:
-        """Read these topics from now on, and no others; partitions that are read already go on.
+        """Replace the subscription with these topics. Partitions that remain keep their positions.
 
-        Raises UnknownTopic, and then nothing has changed.
+        Raises UnknownTopic and leaves the subscription unchanged if a topic does not exist.
         """
         chosen = _checked([topics] if isinstance(topics, str | re.Pattern) else list(topics), self._options)
         async with self._reading.assigning:
@@ -179,10 +181,10 @@ class AsyncConsumer(Surface, Generic[K, V]):
                 raise
 
     async def close(self) -> None:
-        """Stop reading, and commit the records that are known to be processed.
+        """Stop reading. In a group, commit the records that are known to be processed.
 
         The last record of an abandoned loop is redelivered, and so is a batch that was not iterated to its
-        end. Prefer a `with` block: it knows whether the loop ended with an exception.
+        end. Prefer a `with` block, which can tell whether the loop ended with an exception.
         """
         self._core.handover.conclude(Ending.of_close())
         await self._end()
@@ -219,16 +221,16 @@ class AsyncConsumer(Surface, Generic[K, V]):
             raise
 
     async def getone(self) -> Record[K, V]:
-        """Return the next record. Raises ClientClosed behind the last one, if there is an end."""
+        """Wait for the next record and return it. Raises ClientClosed once the consumer has reached `end`."""
         try:
             return await self.__anext__()
         except StopAsyncIteration:
             raise errors.ClientClosed("the consumer has read up to its end") from None
 
     async def getmany(self, timeout_ms: int | None = None, max_records: int = 500) -> list[Record[K, V]]:
-        """Return at most `max_records`, waiting up to `timeout_ms` for the first; [] if there is none.
+        """Return up to `max_records` records, or [] if none arrives within `timeout_ms`.
 
-        Without `timeout_ms` it waits up to 500 ms if nothing has been fetched yet; with 0 it never waits.
+        The default timeout is 500 ms. With 0, the call returns only records that are already fetched.
         """
         deadline = Deadline.after(timeout_s(WAIT_MS if timeout_ms is None else timeout_ms))
         records = await self._taken(
@@ -238,9 +240,9 @@ class AsyncConsumer(Surface, Generic[K, V]):
         return self._core.handover.copy_of(records)
 
     async def getbatch(self, timeout_ms: int | None = None) -> RecordBatch | None:
-        """Return the next batch of columns, or None at the end or if nothing came within `timeout_ms`.
+        """Return the next RecordBatch, or None at `end` or if none arrives within `timeout_ms`.
 
-        Its columns hold bytes: deserializers are for records.
+        Keys and values in a batch are bytes: deserializers are not applied.
         """
         deadline = None if timeout_ms is None else Deadline.after(timeout_s(timeout_ms))
         batch = await self._taken(self._core.take_batch, deadline)
@@ -248,14 +250,14 @@ class AsyncConsumer(Surface, Generic[K, V]):
         return None if batch is None else self._core.handover.view_of(batch)
 
     async def batches(self) -> AsyncIterator[RecordBatch]:
-        """Iterate over batches of columns: the fast way to read, without an object per record."""
+        """Iterate over RecordBatch objects. This is the fastest way to read: it creates no Record objects."""
         while (batch := await self.getbatch()) is not None:
             yield batch
 
-    # Partitions. Methods that take partitions mean all that are assigned if none is given.
+    # Partitions.
 
     async def assignment(self) -> list[TopicPartition]:
-        """Return the (topic, partition) pairs that are read."""
+        """Return the assigned (topic, partition) pairs."""
         await self._settled()
         return list(self._core.cursors)
 
@@ -265,12 +267,10 @@ class AsyncConsumer(Surface, Generic[K, V]):
         *,
         places: Iterable[tuple[str, int]] | None = None,
     ) -> None:
-        """Read these (topic, partition) pairs from now on, and no others.
+        """Replace the assignment with these (topic, partition) pairs. Not available in a consumer group.
 
-        Partitions that are read already go on where they are; new ones begin at `start`. Raises UnknownTopic,
-        UnknownPartition, and then nothing has changed. Not for consumers of a group.
-
-        `places` is a deprecated name for `partitions`.
+        Partitions that remain keep their positions, and new ones begin at `start`. After UnknownTopic or
+        UnknownPartition, the assignment is unchanged. `places` is a deprecated name for `partitions`.
         """
         given = places if partitions is None else partitions
         if given is None or (partitions is not None and places is not None):
@@ -285,29 +285,30 @@ class AsyncConsumer(Surface, Generic[K, V]):
             self._started = True
 
     async def position(self, topic: str, partition: int) -> int:
-        """Return the offset of the next record for the user.
+        """Return the offset of the next record that the consumer will return.
 
-        In reverse, when all is read, it is one less than the last offset (so -1 before offset 0).
+        When a reverse consumer has finished, this is the last offset it read minus one, which can be -1.
         """
         return self._core.position((await self._cursor_of(topic, partition)).topic_partition)
 
     async def highwater(self, topic: str, partition: int) -> int:
-        """Return the offset after the last readable record, as the replica last said; 0 before it did."""
+        """Return the high watermark that the replica last reported, or 0 before its first response."""
         return (await self._cursor_of(topic, partition)).high_watermark
 
     async def high_watermark(self, topic: str, partition: int) -> int:
-        """Return the same as highwater()."""
+        """Return the offset after the last readable record. This is an alias of highwater()."""
         return await self.highwater(topic, partition)
 
     @property
     def finished(self) -> bool:
-        """True when the user has every record up to the end; never if there is no end."""
+        """Whether every record before `end` has been returned. It is always False without an `end`."""
         return self._core.finished
 
     async def seek(self, topic: str, partition: int, offset: Start) -> None:
-        """Go on at an offset, or at anything that `start` may be: "latest", -100, "-1h", a datetime.
+        """Move to an offset, or to any form of `start`, such as "latest", -100, "-1h" or a datetime.
 
-        In reverse, an offset is the next one read; with the others, the records before that place are read.
+        A reverse consumer reads a given offset next. With the other forms, it reads the records before that
+        position.
         """
         where = parse_start(offset, name="offset")
         old = await self._cursor_of(topic, partition)
@@ -320,37 +321,37 @@ class AsyncConsumer(Surface, Generic[K, V]):
             await self._membership.holdings.sought(old.topic_partition, before)
 
     async def seek_to_beginning(self, *partitions: tuple[str, int]) -> None:
-        """Go on at the first readable record."""
+        """Move to the first readable record of each partition."""
         for partition in await self._chosen(partitions):
             await self.seek(*partition, "earliest")
 
     async def seek_to_end(self, *partitions: tuple[str, int]) -> None:
-        """Go on behind the last readable record."""
+        """Move to the offset after the last readable record of each partition."""
         for partition in await self._chosen(partitions):
             await self.seek(*partition, "latest")
 
     async def pause(self, *partitions: tuple[str, int]) -> None:
-        """Give no records of these until resume(). The consumer holds none meanwhile."""
+        """Stop returning records of these partitions until resume(). None are buffered meanwhile."""
         for partition in await self._chosen(partitions):
             self._core.pause(partition)
         self._reading.follow()
 
     async def resume(self, *partitions: tuple[str, int]) -> None:
-        """Go on with partitions that pause() has halted, at the next record."""
+        """Resume paused partitions at their next record."""
         for partition in await self._chosen(partitions):
             self._core.resume(partition)
         self._reading.follow()
 
     async def paused(self) -> list[TopicPartition]:
-        """Return the partitions that pause() has halted."""
+        """Return the paused partitions."""
         return [partition for partition in await self._chosen(()) if partition in self._core.paused]
 
     # Of a consumer group.
 
     async def commit(self, offsets: Offsets | None = None) -> None:
-        """Let the group go on behind all records that this consumer has given out, or at these offsets.
+        """Commit all records returned so far, or `offsets`, which maps partitions to the next offset to read.
 
-        Raises GroupFenced if another consumer has one of the partitions now.
+        Raises GroupFenced if one of the partitions has been reassigned to another consumer.
         """
         if offsets is not None and not hasattr(offsets, "items"):
             expected = "{(topic, partition): next offset}, or nothing for all records that were returned"
@@ -362,10 +363,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         await self._group.commit(chosen)
 
     async def committed(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int | None]:
-        """Return where the group goes on, in any partitions; None: it has not been there.
-
-        Without arguments: in those that this consumer has.
-        """
+        """Return the group's committed offset for each partition, assigned or not; None if it has none."""
         await self._settled()
         return await self._group.committed(list(map(parse_partition, partitions)))
 
@@ -380,19 +378,19 @@ class AsyncConsumer(Surface, Generic[K, V]):
     # Offsets of the log, with this consumer's consistency and from where it reads.
 
     async def beginning_offsets(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int]:
-        """Return the first readable offset of each."""
+        """Return the first readable offset of each partition."""
         return await self._locator.offsets(dict.fromkeys(await self._chosen(partitions), EARLIEST))
 
     async def end_offsets(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int]:
-        """Return the offset after the last readable record of each."""
+        """Return the offset after the last readable record of each partition."""
         return await self._locator.offsets(dict.fromkeys(await self._chosen(partitions), LATEST))
 
     async def offsets_for_times(
         self, times: Mapping[TopicPartition, Moment] | Mapping[tuple[str, int], Moment]
     ) -> dict[TopicPartition, int]:
-        """Return the first offset of each that was appended at or after its time, or its end.
+        """Return each partition's first offset appended at or after its time, or else its end offset.
 
-        A time is a datetime, milliseconds since 1970, or how long ago: a timedelta or "-1h30m".
+        A time is a datetime, milliseconds since the Unix epoch, or an age such as "-1h30m" or a timedelta.
         """
         wanted = {parse_partition(each): parse_moment(time) for each, time in times.items()}
         return await self._locator.offsets(wanted)

@@ -22,9 +22,9 @@ OnDelivery: TypeAlias = Callable[[QuorumlogError | None, RecordMetadata], None]
 
 
 class Delivery:
-    """A record on its way. Await it for its RecordMetadata, or without asyncio ask for the result().
+    """A future for one submitted record. Await it, or call result(), to get its RecordMetadata.
 
-    Both raise the error if the record was not delivered; flush() then does not raise it again.
+    Both raise the error if the delivery failed, and flush() then does not raise it again.
     """
 
     __slots__ = ("_batch", "_position")
@@ -35,12 +35,12 @@ class Delivery:
 
     @property
     def count(self) -> int:
-        """How many records it is about: one."""
+        """The number of records, which is always 1."""
         return 1
 
     @property
     def done(self) -> bool:
-        """True once it is acknowledged or has failed."""
+        """Whether the record has been acknowledged or has failed."""
         return self._batch.done
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
@@ -48,13 +48,13 @@ class Delivery:
         return _outcome(self._batch, 1).record(self._position)
 
     def result(self) -> RecordMetadata:
-        """Wait for the acknowledgement. On an event loop, await the delivery instead."""
+        """Block until the record is acknowledged. On an event loop, await the delivery instead."""
         _wait(self._batch)
         return _outcome(self._batch, 1).record(self._position)
 
 
 class BatchDelivery:
-    """Many records of one batch on their way. Await it for their BatchMetadata, or ask for the result()."""
+    """A future for one submitted batch. Await it, or call result(), to get its BatchMetadata."""
 
     __slots__ = ("_batch",)
 
@@ -63,12 +63,12 @@ class BatchDelivery:
 
     @property
     def count(self) -> int:
-        """How many records it is about."""
+        """The number of records in the batch."""
         return self._batch.count
 
     @property
     def done(self) -> bool:
-        """True once the batch is acknowledged or has failed."""
+        """Whether the batch has been acknowledged or has failed."""
         return self._batch.done
 
     def __await__(self) -> Generator[Any, None, BatchMetadata]:
@@ -76,7 +76,7 @@ class BatchDelivery:
         return _outcome(self._batch, self._batch.count)
 
     def result(self) -> BatchMetadata:
-        """Wait for the acknowledgement. On an event loop, await the delivery instead."""
+        """Block until the batch is acknowledged. On an event loop, await the delivery instead."""
         _wait(self._batch)
         return _outcome(self._batch, self._batch.count)
 

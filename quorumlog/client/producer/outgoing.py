@@ -16,7 +16,7 @@ CheckedRecord: TypeAlias = tuple[bytes | None, bytes | None, Headers, int | None
 
 
 class ProducerRecord(NamedTuple, Generic[K, V]):
-    """A record to send, for send_records(): everything that send() takes, but the topic."""
+    """A record for send_records(). Its fields are the arguments of send() with the same names."""
 
     value: V | None = None
     key: K | None = None

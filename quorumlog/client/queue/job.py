@@ -46,13 +46,13 @@ class Jobs(Protocol):
 
 
 class AsyncJob(Surface, Generic[K, V]):
-    """A record that this consumer has in hand, and no other one. Made by AsyncQueue.
+    """A record that AsyncQueue has delivered to this worker alone. Settle it with one of these calls:
 
-        await job.ack()             # done
-        await job.nack(delay="1m")  # again, here or elsewhere, a minute from now
-        await job.term("no such customer")   # never again
+        await job.ack()                     # done
+        await job.nack(delay="1m")          # retry in a minute, on any worker
+        await job.term("no such customer")  # do not retry
 
-    A job without any of these comes again when its time is up.
+    A job that is not settled within the handler timeout is redelivered.
     """
 
     def __init__(
@@ -62,9 +62,8 @@ class AsyncJob(Surface, Generic[K, V]):
         place: JobPlace,
         jobs: Jobs,
     ) -> None:
-        """`jobs`: of the consumer that has it."""
         self.record = record
-        self.attempt = attempt  #: 1 for the first one
+        self.attempt = attempt  #: The number of this delivery attempt, from 1.
         self._place = place
         self._jobs = jobs
         self._is_settled = False
@@ -78,12 +77,12 @@ class AsyncJob(Surface, Generic[K, V]):
 
     @property
     def id(self) -> str:
-        """The same for all attempts at this job, and no other job's: for a file's name, or a database."""
+        """A unique id that is the same in every attempt, for use as an idempotency key or a file name."""
         return f"{self._place.topic_id}-{self._place.partition}-{self.record.offset}"
 
     @property
     def topic(self) -> str:
-        """The topic that it was sent to. A delayed job has its partition and offset in another one."""
+        """The topic that the job was sent to. A delayed job's partition and offset refer to another topic."""
         return self.record.topic
 
     @property
@@ -103,28 +102,29 @@ class AsyncJob(Surface, Generic[K, V]):
 
     @property
     def is_settled(self) -> bool:
-        """True once ack(), nack() or term() was called."""
+        """Whether the job has been acknowledged, rejected or terminated."""
         return self._is_settled
 
     async def ack(self) -> bool:
-        """Say that the job is done; return once that is committed: it does not come again.
+        """Acknowledge the job and wait for the commit, after which it is not redelivered.
 
-        False: it does not count, because of a `group seek`, or its topic was deleted or denied meanwhile.
-        Raises OutcomeUnknown if no leader answers: it may come again.
+        Returns False if the acknowledgement had no effect, because the group's offsets were reset, the topic
+        was deleted, or access to it was revoked. Raises OutcomeUnknown if no leader responds; the job may
+        then be redelivered.
         """
         return await self._settle(None)
 
     def ack_nowait(self) -> None:
-        """Say that the job is done, and wait for nothing: if no leader hears it, the job comes again."""
+        """Acknowledge the job without waiting. If that does not reach a leader, the job is redelivered."""
         self._check()
         self._is_settled = True
         self._jobs.settle_later(self)
 
     async def nack(self, delay: str | dt.timedelta | None = None, reason: str = "") -> bool:
-        """Say that this attempt has failed. The next one comes after `delay`: "90s", or a timedelta.
+        """Reject this attempt, and retry the job after `delay` ("90s" or a timedelta). Returns as ack() does.
 
-        Without `delay` it rises with the attempts, from a second to 10 minutes. After the last attempt the
-        record goes to the queue's topic of dead letters, if it has one; else it is tried on.
+        The default delay grows with each attempt, from 1 second to 10 minutes. After the last attempt, the
+        job moves to the dead-letter topic; if the queue has none, retries continue.
         """
         delay_ms = None if delay is None else duration_ms("delay", delay)
         if delay_ms is not None:
@@ -132,11 +132,11 @@ class AsyncJob(Surface, Generic[K, V]):
         return await self._settle(Failed(self.attempt, delay_ms, text("reason", reason)[:200]))
 
     async def term(self, reason: str = "") -> bool:
-        """Say that no attempt can work: the record goes to the dead letters, or is given up."""
+        """Reject the job permanently. It moves to the dead-letter topic, or is dropped if there is none."""
         return await self._settle(Failed(self.attempt, None, text("reason", reason)[:200], final=True))
 
     async def extend(self) -> None:
-        """Begin the job's time again: a handler has 10 minutes, unless the queue's settings differ."""
+        """Restart the job's handler timeout, which is 10 minutes unless the queue's settings change it."""
         self._check()
         self._since_s = time.monotonic()
         await self._jobs.extend([self])

@@ -31,15 +31,16 @@ from quorumlog.client.queue.workers import Process, Workers
 
 
 class AsyncQueue(Surface, Generic[K, V]):
-    """Shares the records of topics with all consumers of its group, one by one. Made by AsyncClient.queue().
+    """A work queue: each record is a job for one worker of the group. Create it with AsyncClient.queue().
 
         async with client.queue("jobs", group="mail", concurrency=10) as queue:
             async for job in queue:
                 await send_mail(job.value)
                 await job.ack()
 
-    A job that no one acknowledges comes again: if its consumer is gone, or has had it for 10 minutes, or says
-    that it failed. So does the one in hand if an exception leaves the block. Jobs are in no order.
+    Delivery is at-least-once and unordered. An unacknowledged job is redelivered if its worker rejects it,
+    leaves the group or exceeds the handler timeout (10 minutes by default), or if an exception ends the
+    block.
     """
 
     def __init__(
@@ -48,7 +49,6 @@ class AsyncQueue(Surface, Generic[K, V]):
         options: QueueOptions,
         producer: Callable[[], AsyncProducer[bytes, bytes]],
     ) -> None:
-        """`producer`: sends the jobs of all queues."""
         self._connection = connection
         self._options = options
         self._changed = asyncio.Event()
@@ -106,7 +106,7 @@ class AsyncQueue(Surface, Generic[K, V]):
         return job
 
     async def next_job(self) -> AsyncJob[K, V] | None:
-        """Return the next job; None: nothing came for `idle_ms`, and the leader has nothing."""
+        """Wait for the next job. Return None if none arrived within `idle_ms` and the leader has none."""
         began_ns = 0 if self._tracing is None else time.time_ns()
         job = await self._next_job()
         if job is not None and self._tracing is not None:
@@ -147,12 +147,12 @@ class AsyncQueue(Surface, Generic[K, V]):
             changed.cancel()
 
     async def run(self, handler: Callable[[AsyncJob[K, V]], Any]) -> None:
-        """Call `handler(job)` for each job, `concurrency` at a time, until close(), or until it is idle.
+        """Call `handler(job)` for each job, `concurrency` at a time, until close() or the idle timeout.
 
-        A job is acknowledged when its handler returns, and has failed if it raises, unless the handler has
-        said something else. What it awaits runs on the event loop; a plain function runs in a thread.
-        At the handler timeout a coroutine is cancelled, and a thread is left running. If a handler calls
-        sys.exit(), its job fails, the queue is closed, and this call raises the SystemExit.
+        Unless the handler settles the job itself, returning acknowledges it and raising rejects it.
+        Coroutines run on the event loop, and plain functions in threads. At the handler timeout, a coroutine
+        is cancelled, but a thread is left running. If a handler calls sys.exit(), its job fails, the queue is
+        closed, and this call raises the SystemExit.
         """
         ending = await self._run(handler)
         if ending is not None:
@@ -167,20 +167,23 @@ class AsyncQueue(Surface, Generic[K, V]):
         at: dt.datetime | None = None,
         expires: str | dt.timedelta | None = None,
     ) -> RecordMetadata:
-        """Send a job to the queue's topic; with a delay, to this queue alone. Return once it is acknowledged.
+        """Enqueue a job, and wait until the cluster has acknowledged the write. Key and value are bytes.
 
-        `delay`: "10m", a timedelta, up to a year; or `at` a time, by this machine's clock. It is given out up
-        to two seconds later. `expires`: after so long no consumer gets it any more. Value and key are bytes.
-        Use it without `async with` to send only.
+        An immediate job is written to the queue's topic; a delayed job is visible only to this queue. To send
+        without consuming, do not enter the queue's `with` block.
+
+        `delay`, `at`: deliver the job after a duration ("10m" or a timedelta, at most a year), or at a time
+        by this machine's clock. Delivery can be up to 2 s late.
+        `expires`: a duration after which the job is no longer delivered.
         """
         return await self._sender.send(value, key, headers, delay, at, expires)
 
     async def close(self) -> None:
-        """Wait until the handlers of run() have ended and all outcomes are committed, and leave.
+        """Wait for the handlers of run(), commit all outcomes, and leave the group.
 
-        Others get what is not settled at once. A handler may call it too: run() ends after that job.
-        A loop over the queue ends. Inside a `with` block, jobs that the program has taken stay its own until
-        the block ends, so that it can still acknowledge them.
+        Unsettled jobs are redelivered to other workers immediately, and a loop over the queue ends. Inside a
+        `with` block, jobs that you have already received stay yours until the block ends, so you can still
+        acknowledge them. A handler may call close(); run() then returns after that job.
         """
         self._is_closed = self._is_close_called = True
         self._changed.set()

@@ -22,12 +22,12 @@ pb = service_pb2
 
 @dataclass(frozen=True, slots=True)
 class QueuedRecord:
-    """A record that a queue has not done yet, or that is among its dead letters."""
+    """An unfinished job or a dead letter, as returned by peek_group()."""
 
     record: Record[Any, Any]
-    attempts: int  #: that have failed
-    consumer: str  #: who has it in hand; empty: no one
-    wait_ms: int  #: until its next attempt, or until its consumer's time is up
+    attempts: int  #: The number of failed attempts.
+    consumer: str  #: The worker that is processing the job; empty if there is none.
+    wait_ms: int  #: The time until the next attempt, or until the worker's handler timeout.
 
 
 class QueueView:

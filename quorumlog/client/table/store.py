@@ -10,16 +10,16 @@ from quorumlog.client.consumer.history import Mark, marks_of
 
 
 class TableEntry(NamedTuple, Generic[V]):
-    """The newest value of a key. Two entries with the same place are the same."""
+    """A key's newest value and the position of its record. The position identifies the version."""
 
     value: V
     partition: int
     offset: int
-    timestamp_ms: int  #: as the producer gave it; since 1970, UTC
+    timestamp_ms: int  #: The producer's timestamp, in milliseconds since the Unix epoch.
 
     @property
     def place(self) -> tuple[int, int]:
-        """Partition and offset."""
+        """The (partition, offset) of the record."""
         return self.partition, self.offset
 
 

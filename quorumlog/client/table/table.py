@@ -63,14 +63,14 @@ class Serdes(Generic[K, V]):
 
 
 class AsyncTable(Surface, Generic[K, V]):
-    """The newest value of each key of a topic, kept in this program. Made by AsyncClient.table().
+    """A local view of the newest value of each key in a topic. Create it with AsyncClient.table().
 
         async with client.table("users") as users:
             await users.put(b"ada", b"espresso")
             print(await users.get(b"ada"))
 
-    Entering the block loads it; then it follows the topic, whoever writes there. Reading it costs no request.
-    Records without a key are left out; a value of None deletes the key.
+    Entering the block loads the table, which then follows all writes to the topic. By default, reads send no
+    request. Records without a key are ignored, and a tombstone deletes its key.
     """
 
     def __init__(
@@ -108,7 +108,7 @@ class AsyncTable(Surface, Generic[K, V]):
         await self.close()
 
     async def close(self) -> None:
-        """Follow the topic no more."""
+        """Stop following the topic and close the store."""
         self._is_closed = True
         self._connection.consumers.discard(self)
         try:
@@ -119,16 +119,16 @@ class AsyncTable(Surface, Generic[K, V]):
     # Reading.
 
     async def get(self, key: K, *, consistency: Consistency = "committed") -> V | None:
-        """Return a key's value; None: there is none.
+        """Return the value of a key, or None if it has none.
 
-        `consistency`: "committed" returns what has arrived here, without a request; "session" has this
-        client's own writes, "linearizable" all that was acknowledged before this call.
+        `consistency`: "committed" reads the local copy without a request; "session" first waits for this
+        client's own writes; "linearizable" first waits for every write acknowledged before the call.
         """
         entry = await self.entry(key, consistency=consistency)
         return None if entry is None else entry.value
 
     async def entry(self, key: K, *, consistency: Consistency = "committed") -> TableEntry[V] | None:
-        """Return a key's value and where it comes from, for put(); None: there is none. Others: see get()."""
+        """Like get(), but return a TableEntry, which put() accepts as `if_unchanged`."""
         await self._loaded()
         if consistency != "committed":
             await self._follower.catch_up(consistency)
@@ -136,18 +136,18 @@ class AsyncTable(Surface, Generic[K, V]):
         return None if found is None else self._serdes.entry(found)
 
     async def items(self) -> list[tuple[K, V]]:
-        """Return all keys with their values."""
+        """Return all (key, value) pairs."""
         await self._loaded()
         serdes = self._serdes
         return [(serdes.key(key), serdes.entry(found).value) for key, found in self._store.items()]
 
     async def count(self) -> int:
-        """Return how many keys there are."""
+        """Return the number of keys."""
         await self._loaded()
         return len(self._store)
 
     def changes(self) -> AsyncIterator[Record[K, V]]:
-        """Iterate over the records from now on. The table has each of them when you get it."""
+        """Iterate over new records from now on. Each is applied to the table before you receive it."""
         return self._changes(dict(self._follower.positions))
 
     async def _changes(self, positions: dict[int, int]) -> AsyncIterator[Record[K, V]]:
@@ -175,10 +175,10 @@ class AsyncTable(Surface, Generic[K, V]):
     async def put(
         self, key: K, value: V | None, *, if_unchanged: TableEntry[V] | Literal[False] | None = False
     ) -> RecordMetadata:
-        """Write a value; return when it is acknowledged, and in this table. A value of None deletes the key.
+        """Write a value, and wait until it is acknowledged and visible in this table. None deletes the key.
 
-        `if_unchanged`: what entry() has returned for this key, None included. If the key has another entry by
-        now, nothing is written, and GuardFailed is raised. False: whatever is there.
+        `if_unchanged` makes the write a compare-and-set: pass the result of entry(), even if it is None. If
+        the key has changed since, nothing is written and GuardFailed is raised. False writes unconditionally.
         """
         await self._loaded()
         raw, content = self._serdes.key_bytes(key), self._serdes.value_bytes(value)
@@ -222,14 +222,14 @@ class AsyncTable(Surface, Generic[K, V]):
         return transaction.result.records[0]
 
     async def delete(self, key: K) -> RecordMetadata:
-        """Delete a key, also one that is not there."""
+        """Write a tombstone for a key, whether or not the key exists."""
         return await self.put(key, None)
 
     async def update(self, key: K, change: Callable[[V | None], Any]) -> V | None:
-        """Replace a value by `change(value)`, and return that. No other change to the key is lost.
+        """Atomically replace a key's value with `change(value)`, and return the new value.
 
-        None stands for no value, before and after. `change` may be a coroutine function, and is called
-        again if the key has changed meanwhile.
+        None stands for a missing key, as argument and as result. `change` may be a coroutine function, and is
+        called again if another writer changes the key first.
         """
         arguments.function("change", change)
         while True:

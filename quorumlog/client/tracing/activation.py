@@ -30,15 +30,15 @@ def tracing_of(client_id: str) -> Tracing | None:
 def traced(
     record: Record[Any, Any] | Sequence[Record[Any, Any]], group: str = ""
 ) -> AbstractContextManager[None]:
-    """Return a context manager: its block is the span `process` of one record, or of several.
+    """Return a context manager that wraps its block in an OpenTelemetry `process` span for the records.
 
         for record in consumer:
             with traced(record, group="billing"):
                 ...
 
-    Spans that begin in the block, and records that are sent there, belong to it. It continues the record's
-    trace, if there is one. Nothing happens if the program makes no spans. Handlers that a client calls have
-    such a span already.
+    The span continues the record's trace, if it has one, and is the parent of spans started and records sent
+    in the block. Without a tracer provider, this does nothing. Handlers that the client calls already run in
+    such a span.
     """
     tracing = tracing_of("")
     if tracing is None:

@@ -28,11 +28,12 @@ UNKNOWN_OFFSET = -1
 
 @dataclass(frozen=True, slots=True)
 class TransactionResult:
-    """What a transaction has appended. `records` are in the order in which they were sent."""
+    """The result of a committed transaction."""
 
-    records: tuple[RecordMetadata, ...]  #: offset -1: the answer was lost, and only the outcome is known
-    token: Token  #: with `after=` it, any client sees all of the transaction
-    duplicate: bool  #: a repeat was answered: the first answer had been lost
+    #: In send order. An offset is -1 if the response was lost and only the outcome is known.
+    records: tuple[RecordMetadata, ...]
+    token: Token  #: Any client that passes this as `after=` sees the whole transaction.
+    duplicate: bool  #: Whether this is the response to a retry of a transaction that had already committed.
 
 
 @dataclass(frozen=True, slots=True)

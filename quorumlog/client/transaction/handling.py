@@ -34,7 +34,7 @@ _Processing: TypeAlias = Callable[[_AnyRecord, int], AbstractContextManager[None
 
 
 class Results:
-    """What a handler writes for one record. Nothing of a failed attempt counts."""
+    """Collects the output of a process() handler for one record. A failed attempt's output is discarded."""
 
     def __init__(self) -> None:
         self._content = Content()
@@ -48,9 +48,9 @@ class Results:
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
     ) -> None:
-        """Write a record together with the offset of the one that is handled.
+        """Add a record that is committed atomically with the offset of the input record.
 
-        Raises WrongType, InvalidRequest, TransactionTooLarge.
+        Raises WrongType, InvalidRequest or TransactionTooLarge.
         """
         now_ms = time.time_ns() // 1_000_000
         self._content.add(

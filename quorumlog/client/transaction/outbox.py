@@ -34,17 +34,18 @@ class _Group:
 
 
 class AsyncOutbox(Surface, Generic[K, V]):
-    """Sends rows in the order of their marks, and remembers in the log how far it came.
+    """Relays the rows of an outbox table in order, exactly once. Create it with AsyncClient.outbox().
 
         async with client.outbox("orders-relay") as outbox:
             for row in rows_after(outbox.mark):
                 await outbox.send("orders", row.value, key=row.key, mark=row.number)
 
-    Made by AsyncClient.outbox(). The cluster keeps the name and its mark. So a relay that was killed, even
-    between the acknowledgement and its own note of it, goes on at `mark` and repeats nothing. One process at
-    a time has the name: a later one fences it, and it raises ProducerFenced.
+    Each row has a mark: an increasing number that the cluster stores atomically with the row, under the
+    outbox's name. A relay that crashes at any point resumes after `mark` without duplicates. Opening the same
+    name again fences the earlier process, which then raises ProducerFenced.
 
-    Marks rise in the order in which rows become visible; the numbers of a database sequence do not.
+    Marks must increase in the order in which rows become visible. A database sequence does not guarantee
+    that.
     """
 
     def __init__(
@@ -82,7 +83,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
 
     @property
     def mark(self) -> int:
-        """The highest mark in the log: go on with the row after it. 0: none was sent."""
+        """The highest committed mark, or 0 if there is none. Resume with the row after it."""
         return self._transactor.mark
 
     async def send(
@@ -96,10 +97,10 @@ class AsyncOutbox(Surface, Generic[K, V]):
         *,
         mark: int,
     ) -> RecordMetadata:
-        """Send a row and return its place once it is in the log. Other arguments: see a producer's send().
+        """Send a row and return its metadata once it is committed. Other arguments are as in a producer.
 
-        Raises AlreadyDone if `mark` is not above that of every row before, ProducerFenced if another process
-        has opened the name. After any other error of a row no later one is sent: open the outbox again.
+        Raises AlreadyDone if `mark` is not higher than all earlier marks, and ProducerFenced if another
+        process has opened the name. After any other delivery error, no later row is sent: reopen the outbox.
         """
         group, position = await self._accept(topic, value, key, headers, partition, timestamp_ms, mark)
         return (await asyncio.shield(group.landed)).records[position]
@@ -115,14 +116,14 @@ class AsyncOutbox(Surface, Generic[K, V]):
         *,
         mark: int,
     ) -> None:
-        """Accept a row, waiting for room. Up to 4,096 go together; flush() waits for all.
+        """Buffer a row without waiting for its commit, which flush() does. Raises as send() does.
 
-        Raises as send() does.
+        Up to 4,096 rows are committed together. This call waits while the buffer is full.
         """
         await self._accept(topic, value, key, headers, partition, timestamp_ms, mark)
 
     async def flush(self) -> None:
-        """Wait until all accepted rows are in the log. Raises why one is not: no later one is then."""
+        """Wait until all buffered rows are committed. If one fails, raise its error and send no later row."""
         while self._sender is not None and not self._sender.done():
             await asyncio.wait((self._sender,))
         self._check_failure()

@@ -42,7 +42,7 @@ def fences_of(records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, int]:
 
 
 class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
-    """The records of one step, and what comes of them."""
+    """A sequence of input records from a processor, and the transaction that collects their results."""
 
     def __init__(
         self,
@@ -84,9 +84,9 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
     ) -> None:
-        """Write a record together with the offsets of this batch: see AsyncTransaction.send().
+        """Add a record that is committed with this batch's offsets; see AsyncTransaction.send().
 
-        Raises TransactionTooLarge beyond 12 MiB: take fewer records in a step, by `max_records`.
+        Raises TransactionTooLarge above 12 MiB; lower the processor's `max_records` to avoid that.
         """
         with nullcontext() if self._span is None else self._span.active():
             self.transaction.send(topic, value, key, headers, partition, timestamp_ms)
@@ -108,19 +108,18 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
 
 
 class AsyncProcessor(Surface, Generic[K, V]):
-    """Reads records of a group in batches, and writes others. Made by AsyncClient.processor().
+    """An exactly-once consume-transform-produce loop. Create it with AsyncClient.processor().
 
         async with client.processor("orders", group="billing") as processor:
             async for batch in processor:
                 for record in batch:
                     batch.send("invoices", make(record), key=record.key)
 
-    The next step of the loop writes what was sent and the offsets of the batch, all of it or nothing. If that
-    fails, or another process has the partitions by then, nothing was written, and the records come again,
-    here or there. So the results are those of each record once, whatever dies.
+    Requesting the next batch commits the previous batch's results and offsets in one transaction. If that
+    fails, or the partitions have been reassigned, nothing is written and the records are redelivered.
 
-    When the loop is left early, the last step is written only if its batch was iterated to its end and the
-    `with` block ends without an exception.
+    If you leave the loop early, the last batch is committed only if it was iterated to its end and the `with`
+    block ends without an exception.
     """
 
     def __init__(
@@ -131,7 +130,6 @@ class AsyncProcessor(Surface, Generic[K, V]):
         idle_ms: int | None,
         max_records: int,
     ) -> None:
-        """`transaction` makes one. `idle_ms`: end when no record has come for so long."""
         self.max_records = max_records
         self._consumer = consumer
         consumer._many_bytes = STEP_BYTES
@@ -184,9 +182,9 @@ class AsyncProcessor(Surface, Generic[K, V]):
         return batch
 
     async def next_batch(self) -> ProcessorBatch[K, V] | None:
-        """Write the results of the last batch, and return the next one; None: nothing came for `idle_ms`.
+        """Commit the previous batch and return the next one, or None if no record arrived within `idle_ms`.
 
-        If the results cannot be written, the records of that batch come again, after a pause.
+        If the commit fails, the previous batch's records are redelivered after a backoff.
         """
         is_loop_new, self._is_loop_new = self._is_loop_new, False
         if is_loop_new and self._batch is not None and not self._batch._is_complete(is_first=True):
@@ -233,7 +231,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         return await self.next_batch()
 
     def drop(self) -> None:
-        """Write nothing of the last batch: its records come again."""
+        """Discard the results of the current batch, so that its records are redelivered."""
         if self._batch is not None:
             self._batch._failed(None)
         self._batch = None

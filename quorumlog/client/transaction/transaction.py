@@ -39,15 +39,15 @@ class TransactorPool:
 
 
 class AsyncTransaction(Surface, Generic[K, V]):
-    """Records for several partitions that become readable together. Made by AsyncClient.transaction().
+    """An atomic write to several partitions. Create it with AsyncClient.transaction().
 
         async with client.transaction() as tx:
             tx.send("orders", b"...", key=b"17")
             tx.send("invoices", b"...", key=b"17")
         print(tx.result.records)
 
-    Leaving the block sends everything, once; an exception in it sends nothing. Nothing is readable before
-    all of it is, on every node.
+    Leaving the block commits the transaction exactly once; an exception in the block sends nothing. On every
+    node, the records become readable together.
     """
 
     def __init__(
@@ -101,9 +101,9 @@ class AsyncTransaction(Surface, Generic[K, V]):
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
     ) -> None:
-        """Add a record; the arguments are those of a producer's send().
+        """Add a record to the transaction. The arguments are those of a producer's send().
 
-        Raises TransactionTooLarge, WrongType, InvalidRequest.
+        Raises TransactionTooLarge, WrongType or InvalidRequest.
         """
         self._check_open()
         topic = arguments.topic_name(topic)
@@ -111,9 +111,9 @@ class AsyncTransaction(Surface, Generic[K, V]):
         self._content.add(topic, *self._options.checked(value, key, headers, partition, timestamp_ms, now_ms))
 
     def expect_end(self, topic: str, partition: int, offset: int) -> None:
-        """Apply the transaction only if the partition's next record would get this offset.
+        """Commit only if the partition's end offset is still `offset`.
 
-        So nothing was appended there since you have read up to it. Else leaving the block raises GuardFailed.
+        If a record has been appended since, leaving the block raises GuardFailed.
         """
         self._check_open()
         guard = arguments.request(
@@ -122,10 +122,11 @@ class AsyncTransaction(Surface, Generic[K, V]):
         self._content.guards.append(guard)
 
     def expect_unchanged(self, topic: str, partition: int, key: K, offset: int) -> None:
-        """Apply the transaction only if no record of the partition at `offset` or later has this key.
+        """Commit only if no record at or after `offset` in the partition has this key.
 
-        `offset`: up to where you have read. Leaving the block raises GuardFailed if the key was written, or
-        if the nodes cannot tell: they remember only recent keys, and only of topics with `key_guards`.
+        Pass the offset up to which you have read. Leaving the block raises GuardFailed if the key was
+        written, or if the nodes cannot tell: they track only recent keys, and only in topics with
+        `key_guards`.
         """
         self._check_open()
         guard = arguments.request(
@@ -138,17 +139,17 @@ class AsyncTransaction(Surface, Generic[K, V]):
         self._content.guards.append(guard)
 
     def expect_topic(self, topic: str, topic_id: int) -> None:
-        """Apply the transaction only if the topic still has this id: no later one has its name."""
+        """Commit only if the topic still has this id, that is, it has not been deleted and recreated."""
         self._check_open()
         guard = arguments.request(service_pb2.TransactGuard, topic=topic, topic_id=topic_id)
         self._content.guards.append(guard)
 
     def commit(self, consumer: AsyncConsumer[Any, Any]) -> None:
-        """Commit everything that a group's consumer has given out, together with the records.
+        """Include a group consumer's offsets in the transaction, for exactly-once processing.
 
-        Call it first in the block. Then each record that you read has its results once: if the transaction is
-        not applied, also because of an exception in the block, the consumer gives them out again. GroupFenced
-        says that another one has a partition by now. Make the consumer with commit="manual".
+        Create the consumer with commit="manual", and call this first in the block. It covers all records that
+        the consumer has returned. If the transaction fails or the block raises, the consumer redelivers them.
+        Leaving the block raises GroupFenced if one of the partitions has been reassigned.
         """
         self._check_open()
         group = consumer._group
@@ -159,10 +160,10 @@ class AsyncTransaction(Surface, Generic[K, V]):
         self._consumed = group
 
     def ack(self, job: AsyncJob[Any, Any]) -> None:
-        """Acknowledge a job of a queue together with the records: each job has its results once.
+        """Acknowledge a queue's job as part of the transaction, so that its results are written exactly once.
 
-        Leaving the block raises AlreadyDone if another consumer has done it meanwhile, and GroupFenced if the
-        queue was moved; then nothing was written.
+        Leaving the block writes nothing and raises AlreadyDone if another worker has completed the job, or
+        GroupFenced if the queue's offsets were reset.
         """
         self._check_open()
         self._content.settles.append(
@@ -172,16 +173,16 @@ class AsyncTransaction(Surface, Generic[K, V]):
 
     @property
     def result(self) -> TransactionResult:
-        """The places of the records, in the order in which they were sent, once the block has ended."""
+        """The metadata of the records, in send order. Raises InvalidRequest before a successful commit."""
         if self._result is None:
             raise errors.InvalidRequest("the transaction was not applied: leave its block first")
         return self._result
 
     async def outcome(self) -> bool:
-        """Return whether the transaction was applied, after OutcomeUnknown too.
+        """Return whether the transaction was committed. Use this to resolve an OutcomeUnknown.
 
-        If it was not applied by now it never will be. Raises Unavailable while no leader answers, and
-        OutcomeUnknown if the cluster has forgotten it: 10,000 other producers came since.
+        False is final: the transaction cannot commit later. Raises Unavailable while no leader responds, and
+        OutcomeUnknown if the cluster has forgotten the transaction because 10,000 other producers followed.
         """
         if self._forgotten is not None:
             raise self._forgotten
