@@ -26,7 +26,9 @@ if _version_not_supported:
 
 
 class LogStub(object):
-    """Missing associated documentation comment in .proto file."""
+    """The comment above each method is its description in docs/grpc.md.
+
+    """
 
     def __init__(self, channel):
         """Constructor.
@@ -72,51 +74,54 @@ class LogStub(object):
 
 
 class LogServicer(object):
-    """Missing associated documentation comment in .proto file."""
+    """The comment above each method is its description in docs/grpc.md.
+
+    """
 
     def Produce(self, request, context):
-        """Appends batches; each is one command with its own outcome. Forwarded to the leader.
+        """Appends batches, each with its own result.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ProduceStream(self, request_iterator, context):
-        """The same, pipelined: answers come in the order of the requests; a bounded number is under way.
+        """Pipelines `Produce` requests, and responds in request order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Fetch(self, request, context):
-        """The batches at an offset, at once (or after max_wait_ms, if there are none yet).
+        """Returns the batches at an offset, waiting up to `max_wait_ms` if there are none yet.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Consume(self, request, context):
-        """From an offset on, for ever; the tail is awaited. Flow control is HTTP/2's.
+        """Streams batches from an offset, and waits for new ones at the end.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListOffsets(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Looks up the start or end offset of partitions, or the offset for a time.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Transact(self, request, context):
-        """Appends batches to several partitions: all of them, or none. Forwarded to the leader.
+        """Appends batches to several partitions atomically.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def OpenProducer(self, request, context):
-        """A producer id for idempotent producing, or a new epoch of one.
+        """Returns an id for an idempotent producer, or the next epoch of an id.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -169,7 +174,9 @@ def add_LogServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Log(object):
-    """Missing associated documentation comment in .proto file."""
+    """The comment above each method is its description in docs/grpc.md.
+
+    """
 
     @staticmethod
     def Produce(request,
@@ -421,56 +428,63 @@ class TopicsServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def CreateTopic(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Creates a topic.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ConfigureTopic(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Changes a topic's settings.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddPartitions(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Increases a topic's partition count.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TrimTopic(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Deletes records from the start of a topic's partitions.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Redact(self, request, context):
-        """Hide records for good.
+        """Removes records permanently.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteTopic(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Deletes a topic.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeTopic(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a topic's settings and partitions.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListTopics(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists the topics that the caller may see.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def MeasureTopic(self, request, context):
-        """The size of a topic on the asked node: looks at the index of every segment that has some of it.
+        """Returns the size and time range of a topic on this node. Reads the index of each of its segments.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -839,60 +853,64 @@ class GroupsServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Join(self, request_iterator, context):
-        """Membership of a consumer group, for as long as the stream lasts. Relayed to the leader.
+        """Makes the caller a member of a consumer group or queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CommitOffsets(self, request, context):
-        """Offsets of partitions that no member has: for programs that choose their partitions themselves. All changes are
-        forwarded to the leader.
+        """Commits offsets of partitions that are not assigned to a member.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SeekGroup(self, request, context):
-        """Sets where the group goes on, also while members read. They can no longer commit the records they have in hand.
+        """Resets a group's offsets. Active members can no longer commit the records that they have in flight.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ConfigureGroup(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Changes a group's settings.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteGroup(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Deletes a group.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InspectQueue(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the state of a queue's jobs, as the leader sees it.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def OpenDelays(self, request, context):
-        """Names the topic for jobs that a queue gets later: see proto/delays.py. Both are made if there are none.
+        """Returns the topic for a queue's delayed jobs. Creates the queue and the topic if necessary.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeGroup(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a group's members and offsets.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListGroups(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists the groups that the caller may see.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -1320,145 +1338,147 @@ class ClusterServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Status(self, request, context):
-        """This node alone (local: true), or every node that answers within timeout_ms.
+        """Returns the status of this node (`local`), or of every node that responds within `timeout_ms`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetSetting(self, request, context):
-        """A replicated setting; each acknowledgement names the policy that it was given under.
+        """Changes a replicated setting.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetSyncPolicy(self, request, context):
-        """Use SetSetting with the key "log.sync".
+        """Deprecated: use `SetSetting` with the key `log.sync`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Diagnose(self, request, context):
-        """What the asked node alone knows of itself: its log, its files.
+        """Returns a node's recent log lines, its list of files and its platform.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeSettings(self, request, context):
-        """The replicated settings, and those of the asked node alone, which its configuration has.
+        """Returns the replicated settings, and those in a node's configuration.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddMember(self, request, context):
-        """Adds a node, as a learner until it has caught up; returns when it is a full member. Forwarded to the leader.
+        """Adds a node as a learner, and returns when it has become a voter.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveMember(self, request, context):
-        """Removes a node; a leader that is to be removed hands over first. Forwarded to the leader.
+        """Removes a node. A leader transfers leadership first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetMemberAddress(self, request, context):
-        """Changes the address at which the other nodes connect to a member. Forwarded to the leader.
+        """Changes a member's peer address.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeadership(self, request, context):
-        """Hands leadership over; returns when the other one leads, or says why it does not. Forwarded to the leader.
+        """Makes another node the leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckStop(self, request, context):
-        """Is it safe to stop this node now? Forwarded to the leader.
+        """Reports whether a node can be stopped safely now.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UseKey(self, request, context):
-        """Encrypts new records with another key. Every member must have it.
+        """Encrypts new records with another key, which every member must have.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Upgrade(self, request, context):
-        """Lets the log have what newer releases know. Refused while a member runs an older one. Forwarded to the leader.
+        """Raises the log's feature level. Fails while a member runs a release that lacks it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListProducers(self, request, context):
-        """Producers with names, and the marks that are kept for them.
+        """Lists the named producers and their marks.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ForgetProducer(self, request, context):
-        """Forgets a name and its mark: the next process that opens it starts from nothing. Forwarded to the leader.
+        """Deletes a producer's name and mark.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetQuota(self, request, context):
-        """How much clients may write and read. Forwarded to the leader.
+        """Sets rate limits for clients.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListQuotas(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists the quotas.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangeAccess(self, request, context):
-        """Grants, named roles and users in the log; those in a node's file count beside them.
+        """Changes the replicated grants, roles and users. Grants in a node's file apply in addition.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeAccess(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists the grants, roles and users.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckAccess(self, request, context):
-        """Who the caller is, or whether a client may do something, and why.
+        """Reports who the caller is, or whether a client has a permission, and why.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SumSegments(self, request, context):
-        """Reads this node's sealed segments from the disk, verifies them and sums them up, one by one.
+        """Verifies a node's sealed segments and streams their checksums. Reads 64 MB/s unless `bytes_per_second` is set.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReadState(self, request, context):
-        """The replicated state but for the records, as of the newest entry, for backups.
+        """Streams a snapshot of the replicated state, without records. Also takes, renews or releases a backup's lease.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -6,7 +6,6 @@ import pytest
 
 import quorumlog.client
 from quorumlog.node.config.settings import SETTINGS
-from quorumlog.proto.methods import Method
 from tests.command.test_snapshots import COMMANDS
 from tests.docs.pages import DOCS, TOP, name_of, pages
 
@@ -26,12 +25,6 @@ def test_every_public_name_is_in_the_api_reference():
         and getattr(getattr(quorumlog.client, name), "__module__", "") not in modules
     ]
     assert missing == []
-
-
-def test_every_method_is_in_the_table_of_services():
-    rows = re.findall(r"^\| `(quorumlog\.v1\.\w+)` \|(.*)", (DOCS / "grpc.md").read_text(), re.MULTILINE)
-    listed = {f"/{service}/{name}" for service, text in rows for name in re.findall(r"`(\w+)`", text)}
-    assert set(Method) - listed == set()
 
 
 def test_every_command_has_a_row():

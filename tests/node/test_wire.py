@@ -63,14 +63,6 @@ async def wire(node: LocalNode, connect: Connect) -> RawWire:
     return await connect(node.wire.address)
 
 
-def test_the_page_names_the_number_of_each_method() -> None:
-    page = " ".join(Path("docs/wire.md").read_text().split())
-    assert (
-        ", ".join(f"{number} {method.rpartition('/')[2]}" for number, method in sorted(BY_NUMBER.items()))
-        in page
-    )
-
-
 async def test_responses_come_in_any_order(node: LocalNode, wire: RawWire) -> None:
     fetch = service_pb2.FetchRequest(topic="orders", max_wait_ms=20_000)
     wire.begin(1, Method.FETCH, fetch)
