@@ -35,7 +35,7 @@ from quorumlog.client.queue.options import QueueOptions
 from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.table.file_store import FileStore
 from quorumlog.client.table.store import MemoryStore
-from quorumlog.client.table.table import AsyncTable, Serdes
+from quorumlog.client.table.table import AsyncTable, Serdes, TableParts
 from quorumlog.client.transaction.commit import TransactionOptions
 from quorumlog.client.transaction.handling import Handler, Handling
 from quorumlog.client.transaction.outbox import DELIVERY_TIMEOUT_MS, AsyncOutbox
@@ -355,7 +355,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         transaction = partial(
             self.transaction, key_serializer=key_serializer, value_serializer=value_serializer
         )
-        return AsyncProcessor(consumer, transaction, self._connection, idle_ms, count)
+        return AsyncProcessor(consumer, transaction, self._connection.random, idle_ms, count)
 
     async def process(
         self,
@@ -488,10 +488,10 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `store`: a file that persists the table across restarts. None keeps the table in memory.
         """
         serdes = Serdes(key_serializer, value_serializer, key_deserializer, value_deserializer)
-        entries = MemoryStore() if store is None else FileStore(store)
-        return AsyncTable(
-            self._connection, topic, entries, serdes, lambda: self._shared_producer, self.transaction
-        )
+        return AsyncTable(self, topic, MemoryStore() if store is None else FileStore(store), serdes)
+
+    def _for_tables(self) -> TableParts:
+        return self._connection, lambda: self._shared_producer, self.transaction
 
     # Transactions.
 

@@ -15,7 +15,11 @@ import re
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Generic, Literal
+from typing import (
+    Any,
+    Generic,
+    Literal,
+)
 
 from quorumlog.client.admin.comparing import Comparison, SegmentSum
 from quorumlog.client.admin.describe import (

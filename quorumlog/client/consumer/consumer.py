@@ -479,6 +479,9 @@ class AsyncConsumer(Surface, Generic[K, V]):
     def _needs_closing(self) -> bool:
         return self in self._connection.consumers
 
+    def _forget_topic(self, topic: str) -> None:
+        self._connection.topics.forget(topic)
+
     def _check_open(self) -> None:
         if self._closed:
             raise errors.ClientClosed("the consumer is closed")

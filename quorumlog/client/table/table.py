@@ -6,7 +6,7 @@ import inspect
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, Final, Generic, Literal
+from typing import Any, Final, Generic, Literal, Protocol, TypeAlias
 
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.errors import WrongType
@@ -24,6 +24,15 @@ from quorumlog.client.transaction.commit import UNKNOWN_OFFSET
 from quorumlog.client.transaction.transaction import AsyncTransaction
 
 _WAIT_MS: Final = 1000  # so late `changes()` notices new partitions
+
+# A client's connection, and functions that return its shared producer and a new transaction.
+TableParts: TypeAlias = tuple[Connection, Callable[[], AsyncProducer], Callable[[], AsyncTransaction]]
+
+
+class TableOwner(Protocol):
+    """AsyncClient, which this layer cannot import."""
+
+    def _for_tables(self) -> TableParts: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,22 +82,12 @@ class AsyncTable(Surface, Generic[K, V]):
     request. Records without a key are ignored, and a tombstone deletes its key.
     """
 
-    def __init__(
-        self,
-        connection: Connection,
-        topic: str,
-        store: Store,
-        serdes: Serdes[K, V],
-        producer: Callable[[], AsyncProducer[bytes, bytes]],
-        transaction: Callable[[], AsyncTransaction[bytes, bytes]],
-    ) -> None:
-        self._connection = connection
-        self._producer = producer
-        self._transaction = transaction
+    def __init__(self, client: TableOwner, topic: str, store: Store, serdes: Serdes[K, V]) -> None:
+        self._connection, self._producer, self._transaction = client._for_tables()
         self._topic = arguments.topic_name(topic)
         self._store = store
         self._serdes = serdes
-        self._follower = TableFollower(connection, self._topic, store)
+        self._follower = TableFollower(self._connection, self._topic, store)
         self._is_closed = False
 
     def __repr__(self) -> str:

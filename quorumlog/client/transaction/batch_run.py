@@ -213,7 +213,7 @@ class BatchRun:
         """Replace an outcome that was refused; without `error`, try it again with fresh metadata first."""
         if error is None:
             for topic in outcome.content.topics:
-                self._processor._topics.forget(topic)
+                self._processor._consumer._forget_topic(topic)
             return
         self._outcomes[position] = None  # if the next line raises, the last step stops before this record
         self._outcomes[position] = self._work.refused(self._records[position], outcome, error)

@@ -16,7 +16,6 @@ from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.retries import Backoff
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import TopicPartition
-from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.evidence import Traversal, warn_of_no_progress
 from quorumlog.client.transaction.transaction import AsyncTransaction
@@ -126,7 +125,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self,
         consumer: AsyncConsumer[K, V],
         transaction: Callable[[], AsyncTransaction[Any, Any]],
-        connection: Connection,
+        random: Callable[[], float],
         idle_ms: int | None,
         max_records: int,
     ) -> None:
@@ -136,8 +135,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         # Each step is a span, and says more than one for the call that receives the records.
         self._tracing, consumer._tracing = consumer._tracing, None
         self._new_transaction = transaction
-        self._random = connection.random
-        self._topics = connection.topics
+        self._random = random
         self._idle_ms = idle_ms
         self._batch: ProcessorBatch[K, V] | None = None
         self._failures = 0
