@@ -78,13 +78,13 @@ def names(text: str) -> list[str]:
 def main() -> int:
     """Run the benchmarks; return the exit code."""
     parser = argparse.ArgumentParser(prog="bench", description=__doc__)
-    parser.add_argument("--only", type=names, default=[], help="names of cases, or the first part of names")
+    parser.add_argument("--only", type=names, default=[], help="case names or prefixes, separated by commas")
     parser.add_argument(
         "--peers", type=names, default=list(PEERS), help=f"some of {', '.join(PEERS)}; empty: none"
     )
     parser.add_argument("--repeats", type=int, default=REPEATS, help="repeats after the warm-up")
     parser.add_argument("--gib", type=float, default=0.5, help="size of the log in the case `join`")
-    parser.add_argument("--directory", type=Path, default=WORK, help="for the data of the clusters")
+    parser.add_argument("--directory", type=Path, default=WORK, help="directory for the clusters' data")
     parser.add_argument("--results", type=Path, default=RESULTS, help="file for the results")
     arguments = parser.parse_args()
     known = [case for case in CASES if case.is_selected(arguments.only)]

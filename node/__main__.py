@@ -46,8 +46,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="quorumlog serve",
         usage="quorumlog serve [options]",
-        description="Run one node. Settings are also read from variables: QUORUMLOG_CLIENT__LISTEN.",
-        epilog="quorumlog serve --config /etc/quorumlog/quorumlog.toml",
+        description="Run one node. Environment variables set options too, such as QUORUMLOG_CLIENT__LISTEN.",
+        epilog="example: quorumlog serve --config /etc/quorumlog/quorumlog.toml",
         allow_abbrev=False,
     )
     add_flags(parser)

@@ -44,89 +44,126 @@ class Setting:
 
 
 _TABLE = (
-    Setting("cluster", parse_name, "quorumlog", "name of the cluster; its nodes refuse all others"),
+    Setting("cluster", parse_name, "quorumlog", "name of the cluster; nodes of other clusters are refused"),
     Setting("node_id", parse_name, None, "this node's name, unique in the cluster"),
-    Setting("data", parse_text, None, "directory that holds everything this node keeps"),
-    Setting("peers", parse_peers, None, "all members with their peer addresses, this node included"),
-    Setting("client.listen", parse_address, "127.0.0.1:9650", "address that serves clients (gRPC)"),
-    Setting("client.advertised", parse_address, None, "where clients reach this node (default: listen)"),
-    Setting("peer.listen", parse_address, "127.0.0.1:9651", "address that serves peers"),
+    Setting("data", parse_text, None, "data directory"),
+    Setting("peers", parse_peers, None, "ids and peer addresses of all members, including this node"),
+    Setting("client.listen", parse_address, "127.0.0.1:9650", "address of the gRPC port for clients"),
     Setting(
-        "peer.advertised", parse_address, None, "where peers reach this node (default: its entry in peers)"
+        "client.advertised",
+        parse_address,
+        None,
+        "address that clients connect to (default: the listen address)",
+    ),
+    Setting("peer.listen", parse_address, "127.0.0.1:9651", "address of the port for other nodes"),
+    Setting(
+        "peer.advertised",
+        parse_address,
+        None,
+        "address that other nodes connect to (default: this node's entry in peers)",
     ),
     Setting(
         "http.listen",
         parse_address,
         None,
-        "where probes, metrics and the status page are served over HTTP (default: nowhere)",
+        "address of the HTTP port for probes, metrics and the status page (default: off)",
     ),
     Setting(
         "wire.listen",
         parse_address,
         None,
-        "where clients that know it are served faster than over gRPC (default: nowhere)",
+        "address of the fast wire, a client protocol with less overhead than gRPC (default: off)",
     ),
-    Setting("wire.advertised", parse_address, None, "where clients reach that port (default: listen)"),
-    Setting("http.advertised", parse_address, None, "where people and tools outside reach the HTTP port"),
-    Setting("raft.election_timeout_min", parse_duration, "400ms", "shortest silence before an election"),
-    Setting("raft.election_timeout_max", parse_duration, "800ms", "longest silence before an election"),
-    Setting("raft.heartbeat", parse_duration, "100ms", "longest pause between a leader's messages"),
-    Setting("log.segment_bytes", parse_size, "64MiB", "a leader begins a new segment at this size"),
-    Setting("log.segment_entries", parse_count, "100000", "or at this many entries"),
     Setting(
-        "log.retention_bytes", parse_size, None, "keep at least this much of the newest (default: everything)"
+        "wire.advertised",
+        parse_address,
+        None,
+        "address that clients use for the fast wire (default: the listen address)",
     ),
-    Setting("log.retention_age", parse_duration, None, "keep records at least this long (default: for ever)"),
+    Setting("http.advertised", parse_address, None, "address that browsers and tools use for the HTTP port"),
+    Setting("raft.election_timeout_min", parse_duration, "400ms", "minimum election timeout"),
+    Setting("raft.election_timeout_max", parse_duration, "800ms", "maximum election timeout"),
+    Setting("raft.heartbeat", parse_duration, "100ms", "interval of an idle leader's heartbeats"),
+    Setting("log.segment_bytes", parse_size, "64MiB", "maximum size of a segment"),
+    Setting("log.segment_entries", parse_count, "100000", "maximum entries in a segment"),
     Setting(
-        "log.reclaim_within", parse_duration, "24h", "then a deleted topic has left the disks, or is about to"
+        "log.retention_bytes",
+        parse_size,
+        None,
+        "retain at least this much of the newest data (default: everything)",
+    ),
+    Setting(
+        "log.retention_age", parse_duration, None, "retain records at least this long (default: forever)"
+    ),
+    Setting(
+        "log.reclaim_within",
+        parse_duration,
+        "24h",
+        "deadline for removing a deleted topic's bytes from the disk",
     ),
     Setting(
         "log.replay_bytes",
         parse_size,
         "1GiB",
-        "so much of the newest stays for nodes that were away, of use or not",
+        "always retain this much log, so that a lagging node needs no snapshot",
     ),
     Setting(
         "log.clean_undo",
         parse_duration,
         "1h",
-        "so long a compaction can be undone, and the disks keep what it took out",
+        "how long a compaction can be undone; its deleted records stay on disk until then",
     ),
-    Setting("log.scrub_mb_per_s", parse_count, "4", "how fast sealed segments are checked, MB/s; 0: never"),
     Setting(
-        "log.clean_mb_per_s", parse_count, "32", "how fast topics are compacted, MB/s; 0: not by this node"
+        "log.scrub_mb_per_s", parse_count, "4", "rate of background checksum verification in MB/s; 0: off"
     ),
-    Setting("log.scrub_period", parse_duration, "24h", "shortest time between two checks of all of them"),
+    Setting(
+        "log.clean_mb_per_s", parse_count, "32", "rate of compaction in MB/s while this node leads; 0: off"
+    ),
+    Setting("log.scrub_period", parse_duration, "24h", "minimum time between the starts of two scrubs"),
     Setting("encryption.key_file", parse_text, None, "file with the keys that encrypt records on disk"),
-    Setting("encryption.key_command", parse_text, None, "or a shell command that prints these keys"),
-    Setting("limits.record_bytes", parse_size, "1MiB", "largest record"),
-    Setting("limits.batch_bytes", parse_size, "8MiB", "largest batch body"),
-    Setting("limits.concurrent_calls", parse_count, "4096", "most calls at once, streams included"),
-    Setting("limits.connections", parse_count, "2048", "most client connections at once"),
     Setting(
-        "limits.write_timeout", parse_duration, "30s", "a reader that takes nothing for this long is dropped"
+        "encryption.key_command", parse_text, None, "shell command that prints the keys, instead of a file"
     ),
-    Setting("limits.produce_timeout", parse_duration, "10s", "deadline of a write that names none"),
-    Setting("limits.shutdown_grace", parse_duration, "5s", "how long calls may finish after SIGTERM"),
-    Setting("tls.certificate", parse_text, None, "PEM file: this node's certificate, for both ports"),
-    Setting("tls.key", parse_text, None, "PEM file: its private key"),
+    Setting("limits.record_bytes", parse_size, "1MiB", "maximum size of a record"),
+    Setting("limits.batch_bytes", parse_size, "8MiB", "maximum size of a batch body"),
+    Setting("limits.concurrent_calls", parse_count, "4096", "maximum concurrent calls, including streams"),
+    Setting("limits.connections", parse_count, "2048", "maximum client connections per port"),
+    Setting(
+        "limits.write_timeout",
+        parse_duration,
+        "30s",
+        "disconnect a client that reads no response for this long",
+    ),
+    Setting("limits.produce_timeout", parse_duration, "10s", "timeout of a write that has no deadline"),
+    Setting("limits.shutdown_grace", parse_duration, "5s", "how long calls in flight may take after SIGTERM"),
+    Setting("tls.certificate", parse_text, None, "PEM file: this node's certificate, for all ports"),
+    Setting("tls.key", parse_text, None, "PEM file: the certificate's private key"),
     Setting(
         "tls.authority",
         parse_text,
         None,
-        "PEM file: the authority that signed the certificates of all nodes and clients",
+        "PEM file: the CA that signed the certificates of all nodes and clients",
     ),
-    Setting("authorization.grants", parse_text, None, "TOML file: which clients may do what (needs tls)"),
-    Setting("login.listen", parse_address, None, "address that serves users with passwords (needs tls)"),
-    Setting("login.advertised", parse_address, None, "where users reach that port (default: listen)"),
-    Setting("logging.level", parse_text, "info", "debug, info, warning or error; goes to stderr"),
-    Setting("logging.format", parse_text, "text", "text, or json: one object a line"),
-    Setting("logging.audit", parse_text, None, "file for denied and administrative calls, as JSON lines"),
+    Setting("authorization.grants", parse_text, None, "TOML file with access control grants (needs tls)"),
+    Setting(
+        "login.listen",
+        parse_address,
+        None,
+        "address of the port for users with a password or token (needs tls)",
+    ),
+    Setting(
+        "login.advertised", parse_address, None, "address that users connect to (default: the listen address)"
+    ),
+    Setting("logging.level", parse_text, "info", "debug, info, warning or error; logs go to stderr"),
+    Setting("logging.format", parse_text, "text", "text, or json for one object per line"),
+    Setting(
+        "logging.audit", parse_text, None, "audit log file for denied and administrative calls, as JSON lines"
+    ),
     Setting(
         "logging.audit_topic_bytes",
         parse_size,
         None,
-        "keep this much of them in the topic _audit (needs tls)",
+        "copy audit events to the topic _audit, and retain this much (needs tls)",
     ),
 )
 

@@ -24,10 +24,10 @@ from quorumlog.proto.child import python_child
 def accept_directory(options: Options) -> int:
     """Accept a copy of a data directory.
 
-    A node refuses to start on a copy (exit code 75): an old copy lacks records that the node has acknowledged
-    and votes that it has given, and the cluster could lose records. Accept a copy only if it was made after
-    the node stopped, and the original is gone. If a node has lost its data directory, remove the node from
-    the cluster and add it again.
+    A node refuses to start on a copy (exit code 75). A stale copy lacks records that the node acknowledged
+    and votes that it cast, so the cluster could lose data. Accept a copy only if it was made after the node
+    stopped, and the original will never be used again. If a node has lost its data directory, remove the node
+    from the cluster and add it again instead.
     """
     # In a process of its own: the command imports nothing of the node.
     child = python_child("quorumlog.node.accept", options.directory, "--because", options.because)

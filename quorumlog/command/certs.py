@@ -29,7 +29,7 @@ def _files(days: int) -> tuple[click.Option, ...]:
             default="certs",
             metavar="DIR",
             shell_complete=complete_directories,
-            help="directory of the authority (default: certs)",
+            help="directory of the certificate authority (default: certs)",
         ),
         click.Option(
             ["--days"], type=real(_DAYS_MAX), default=days, help=f"days until it expires (default: {days})"
@@ -47,12 +47,18 @@ _OUT = (
 )
 
 
-@command("init", "create an authority", _files(3650), OUTPUT, example="quorumlog certs init --cluster prod")
+@command(
+    "init",
+    "create a certificate authority (CA)",
+    _files(3650),
+    OUTPUT,
+    example="quorumlog certs init --cluster prod",
+)
 @click.option(
     "--cluster", default="quorumlog", metavar="NAME", help="name of the cluster (default: quorumlog)"
 )
 def init(options: Options) -> int:
-    """Create an authority that signs the certificates of one cluster.
+    """Create a certificate authority (CA) for one cluster.
 
     Only the owner can read the files. Existing files are never overwritten.
     """
@@ -113,15 +119,13 @@ def node(options: Options) -> int:
     _OUT,
     example="quorumlog certs client billing --role consume",
 )
-@click.argument(
-    "name", cls=Argument, metavar="NAME", about="name of the client, as in the nodes' table of grants"
-)
+@click.argument("name", cls=Argument, metavar="NAME", about="name of the client, which grants refer to")
 @click.option(
     "--role",
     "roles",
     multiple=True,
     type=OneOf(_ROLES),
-    help="what the client may do if nodes have no table of grants; may be repeated (default: everything)",
+    help="role of the client if the cluster has no grants; may be repeated (default: all roles)",
 )
 def client(options: Options) -> int:
     """Create a client's certificate.
@@ -158,7 +162,7 @@ def _say(options: Options, made: CertificateFiles) -> None:
 
 certs = Group(
     "certs",
-    "Create certificates for TLS, and a development authority that signs them.",
+    "Create TLS certificates, and a development CA that signs them.",
     init,
     node,
     client,

@@ -98,10 +98,10 @@ _SCRIPTS = {"bash": _BASH, "zsh": _ZSH, "fish": _FISH}
     "shell", cls=Argument, type=OneOf(tuple(_SCRIPTS)), metavar="SHELL", about="bash, zsh or fish"
 )
 def completion(options: Options) -> int:
-    """Print a script that lets a shell complete commands, options, topics, nodes and profiles.
+    """Print a shell completion script for commands, options, topics, nodes and profiles.
 
-    For topics and nodes, the shell asks the cluster that -s, the environment or the profile names. It waits
-    at most a second.
+    To complete topics and nodes, the script queries the cluster from -s, the environment or the profile, with
+    a timeout of one second.
     """
     print(_SCRIPTS[options.shell], end="")
     return 0

@@ -24,11 +24,12 @@ _PROGRESS_S: Final = 5.0
 _HELP = """\
 Copy a topic from the cluster SOURCE into this one.
 
-SOURCE is a profile, or HOST:PORT,... of a cluster without TLS. Connection options and their variables are
-for the target only.
+SOURCE is a profile, or HOST:PORT,... of a cluster without TLS. Connection options and their environment
+variables apply only to the target.
 
-Records keep their partition, order, key, value, headers and timestamp, and their offset if the source has no
-gaps. Run it again to copy new records, or after a kill: it loses none and repeats none.
+Records keep their partition, order, key, value, headers and timestamp. They also keep their offsets if the
+source has no gaps. Run it again to copy new records or to resume after a crash: each record is copied exactly
+once.
 """
 
 
@@ -53,11 +54,17 @@ gaps. Run it again to copy new records, or after a kill: it loses none and repea
     "groups",
     multiple=True,
     metavar="GROUP",
-    help="have this consumer group go on at the same record in the copy; may be repeated",
+    help="translate this consumer group's offsets to the copy; may be repeated",
 )
-@click.option("--skip-missing", is_flag=True, help="go on if the source has deleted records not copied yet")
 @click.option(
-    "-z", "--compression", type=OneOf(("none", "lz4", "zstd")), default="none", help="default: none"
+    "--skip-missing", is_flag=True, help="continue if the source has deleted records that were not copied yet"
+)
+@click.option(
+    "-z",
+    "--compression",
+    type=OneOf(("none", "lz4", "zstd")),
+    default="none",
+    help="compression codec (default: none)",
 )
 async def copy(options: Options) -> int:
     import asyncio

@@ -28,17 +28,17 @@ METRICS_BYTES: Final = 16 << 20
 
 @command(
     "bundle",
-    "collect what others need to help with a cluster",
+    "collect a support bundle",
     CONNECTION,
     example=("quorumlog debug bundle", "quorumlog debug bundle /tmp/orders.zip"),
 )
 @click.argument("file", required=False, default="", metavar="FILE")
 async def bundle(options: Options) -> int:
-    """Collect what others need to help with a cluster, in one zip file.
+    """Collect diagnostic information about a cluster in one zip file.
 
-    Status, settings, topics, groups and quotas; of each node the last lines of its log, its files by name and
-    size, and its metrics. No records, no keys and no certificates. Names of topics, groups and clients are in
-    it: look through it before you send it on.
+    The bundle has the status, settings, topics, groups and quotas, and each node's recent log lines, file
+    listing and metrics. It has no records, keys or certificates. It does name topics, groups and clients, so
+    review it before you share it.
     """
     path = Path(options.file or f"quorumlog-{time.strftime('%Y%m%dT%H%M%S')}.zip")
     content = io.BytesIO()
@@ -118,4 +118,4 @@ class _Bundle:
         self._archive.writestr(name, as_json(value, 2))
 
 
-debug = Group("debug", "Find out more about a cluster.", bundle)
+debug = Group("debug", "Collect diagnostic information about a cluster.", bundle)

@@ -39,16 +39,16 @@ _PAUSE_S = 0.1  # between watches that a node ends at once
     type=timeout(above_zero=True),
     default=3.0,
     metavar="SECONDS",
-    help="longest time for the request (default: 3)",
+    help="timeout of the request (default: 3)",
 )
 @click.option(
     "--wait",
     type=timeout(above_zero=True),
     metavar="SECONDS",
-    help="wait until the node serves, at most SECONDS",
+    help="wait up to SECONDS for the node to become healthy",
 )
 def health(options: Options) -> int:
-    """Check if the first server serves. Exit code 0: yes; 1: no."""
+    """Check the health of the first node in --servers. Exit code 0: healthy; 1: not healthy."""
     from quorumlog.client.connection.endpoints import parse_servers
 
     address = parse_servers(servers_of(options))[0]

@@ -28,7 +28,7 @@ _FILE_BYTES_MAX = 1 << 20  # more than a node reads
 @command("new", "add a new key to a file", OUTPUT, example="quorumlog key new /etc/quorumlog/keys")
 @click.argument("file", metavar="FILE")
 def new(options: Options) -> int:
-    """Add a random key to a file, and print its id. Only its owner can read a new file."""
+    """Add a random key to a file, and print its id. A new file is readable only by its owner."""
     secret = os.urandom(KEY_BYTES)
     key_id = f"{key_id_of(secret):08x}"
     _append_line(options.file, f"{b64encode(secret).decode()}  # {key_id}")
@@ -60,7 +60,7 @@ def _append_line(path: str, line: str) -> None:
     "ls", "list the keys of the nodes", CONNECTION, OUTPUT, aliases=("list",), example="quorumlog key ls"
 )
 async def list_keys(options: Options) -> int:
-    """List the ids of the nodes' keys, the one in use, and the progress of a rewrite."""
+    """List the ids of the nodes' keys, the active key, and the progress of a rewrite."""
     async with client_of(options) as client:
         status = await client.status()
     current = max(status.nodes, key=lambda node: node.applied_index).key_id
@@ -102,12 +102,14 @@ def _holders(status: ClusterStatus, current: str) -> dict[str, list[str]]:
     example=("quorumlog key use 3fa9c210", "quorumlog key use 3fa9c210 --rewrite"),
 )
 @click.argument("key_id", metavar="ID")
-@click.option("--rewrite", is_flag=True, help="also write all stored records again, and wait for that")
 @click.option(
-    "--no-wait", is_flag=True, help="return when the rewrite has begun; `key ls` shows how far it is"
+    "--rewrite", is_flag=True, help="also re-encrypt all stored records, and wait until that is done"
+)
+@click.option(
+    "--no-wait", is_flag=True, help="return once the rewrite has started; `key ls` shows its progress"
 )
 async def use(options: Options) -> int:
-    """Encrypt new records with another key; every node must have it. The ID `none` ends encryption.
+    """Encrypt new records with another key, which every node must have. The ID `none` turns encryption off.
 
     Stored records need their old keys until a rewrite has finished. Older backups always need theirs.
     """

@@ -40,7 +40,7 @@ _COMPLETE = "__complete"  # completion.py has the scripts that call it
 _SURROGATES = re.compile("[\ud800-\udfff]")  # in arguments that are not UTF-8
 
 _DESCRIPTION = """\
-A replicated commit log. For the help of a command: quorumlog COMMAND --help.
+A replicated commit log. For help on a command, run quorumlog COMMAND --help.
 """
 _EPILOG = (
     examples(
@@ -64,33 +64,37 @@ _COMMANDS = {
         "topic": Entry("topic.command:topic", "create, list, change and delete topics"),
         "produce": Entry("produce.command:produce", "send records to a topic"),
         "consume": Entry("consume.command:consume", "print the records of topics, then follow"),
-        "quota": Entry("quota:quota", "limit how much clients write and read"),
-        "grant": Entry("access.grant:grant", "say what clients may do"),
-        "role": Entry("access.role:role", "name rights that several grants share"),
-        "user": Entry("access.user:user", "manage clients that have a password or token"),
-        "access": Entry("access.check:access", "explain what clients may do"),
-        "whoami": Entry("access.check:whoami", "print your name, and which roles you have"),
-        "producer": Entry("producer:producer", "list and forget the names of outboxes"),
-        "group": Entry("group.command:group", "show consumer groups and their lag; move them"),
+        "quota": Entry("quota:quota", "limit the throughput of clients"),
+        "grant": Entry("access.grant:grant", "manage access control: grant roles to clients"),
+        "role": Entry("access.role:role", "manage custom roles, which are named sets of permissions"),
+        "user": Entry("access.user:user", "manage users, who sign in with a password or token"),
+        "access": Entry("access.check:access", "check the permissions of clients"),
+        "whoami": Entry("access.check:whoami", "print your client name and roles"),
+        "producer": Entry("producer:producer", "list and delete named producers, such as outboxes"),
+        "group": Entry("group.command:group", "inspect and manage consumer groups and queues"),
         "tail": Entry("consume.command:tail", "print the last records of topics, then follow"),
     },
     "operate a cluster": {
-        "cluster": Entry("cluster.command:cluster", "show the nodes; change members, leader and settings"),
-        "health": Entry("health:health", "check if a node serves"),
+        "cluster": Entry(
+            "cluster.command:cluster", "show the cluster's status; change its members, leader and settings"
+        ),
+        "health": Entry("health:health", "check the health of a node"),
         "doctor": Entry("doctor.command:doctor", "diagnose a cluster, and suggest repairs"),
-        "debug": Entry("debug:debug", "collect what others need to help with a cluster"),
-        "redact": Entry("redact:redact", "hide a record for good"),
-        "backup": Entry("backup.command:backup", "back up a cluster; list and check backups"),
-        "restore": Entry("backup.command:restore", "make a node's data directory from a backup"),
+        "debug": Entry("debug:debug", "collect diagnostic information about a cluster"),
+        "redact": Entry("redact:redact", "permanently erase a record"),
+        "backup": Entry("backup.command:backup", "create, list, verify and prune backups"),
+        "restore": Entry("backup.command:restore", "restore a cluster or a topic from a backup"),
         "copy": Entry("copy:copy", "copy a topic from another cluster"),
         "verify": Entry("verify:verify", "compare the replicas, or check the data of a stopped node"),
         "accept-directory": Entry(
             "accept_directory:accept_directory", "accept a data directory that was moved or copied"
         ),
         "bench": Entry("bench.command:bench", "measure throughput and latency"),
-        "generate": Entry("generate.command:generate", "write alerts for Prometheus, dashboards for Grafana"),
+        "generate": Entry(
+            "generate.command:generate", "generate Prometheus configuration and Grafana dashboards"
+        ),
     },
-    "this command": {
+    "the CLI itself": {
         "profile": Entry("profile:profile", "save connection settings under a name"),
         "completion": Entry("completion:completion", "print a completion script for bash, zsh or fish"),
         "version": Entry("main:version", "print the version"),
@@ -190,7 +194,7 @@ def serve(options: Options) -> int:
 
 @command("version", "", OUTPUT, example="quorumlog version -o json")
 def version(options: Options) -> int:
-    """Print the version of this command and of Python."""
+    """Print the versions of quorumlog and Python."""
     import platform
     from importlib import metadata
 

@@ -14,7 +14,7 @@ from quorumlog.command.terminal.output import note, print_structured, print_tabl
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog producer ls")
 async def list_producers(options: Options) -> int:
-    """List producers with names, and how far each came."""
+    """List named producers, and the mark (position) that each has committed."""
     async with client_of(options) as client:
         producers = await client.list_producers(consistency=options.consistency)
     if print_structured(producers, options.output):
@@ -42,9 +42,9 @@ async def list_producers(options: Options) -> int:
 @command("forget", "", OUTPUT, CONFIRMATION, CONNECTION, example="quorumlog producer forget orders-relay")
 @click.argument("names", nargs=-1, required=True, metavar="NAME")
 def forget(options: Options) -> int:
-    """Forget names and their marks.
+    """Delete producer names and their marks.
 
-    An outbox that opens the name again begins at mark 0: it sends every row that it finds.
+    An outbox that reopens the name starts at mark 0, and sends every row again.
     """
     names = ", ".join(options.names)
     code = declined(
@@ -68,4 +68,4 @@ def _time(time_ms: int) -> str | None:
     return f"{dt.datetime.fromtimestamp(time_ms / 1000):%Y-%m-%d %H:%M:%S}" if time_ms else None
 
 
-producer = Group("producer", "List and forget the names of outboxes.", list_producers, forget)
+producer = Group("producer", "List and delete named producers, such as outboxes.", list_producers, forget)

@@ -28,8 +28,8 @@ if TYPE_CHECKING:
 _GROUP = """\
 Save the addresses and certificates of a cluster under a name.
 
-The file is $XDG_CONFIG_HOME/quorumlog/profiles.toml (default: ~/.config). A setting comes from the first of
-these that has it: the option, its environment variable, the profile, the default (localhost:9650).
+The file is $XDG_CONFIG_HOME/quorumlog/profiles.toml (default: ~/.config). Settings apply in this order of
+precedence: the option, its environment variable, the profile, the default (localhost:9650).
 """
 
 
@@ -51,7 +51,7 @@ _name_or_none = click.argument("name", metavar="NAME", required=False, shell_com
 @click.option("--cluster", metavar="NAME", help="refuse to connect to a cluster with another name")
 @click.argument("name", metavar="NAME")
 def create(options: Options) -> int:
-    """Save servers and certificates under a name. The first profile is in use at once."""
+    """Save servers and certificates under a name. The first profile becomes the active one."""
     from quorumlog.client.base.errors import UnknownOption
 
     warn_ignored("on a new profile: nothing is copied", "profile")
@@ -91,7 +91,7 @@ def _given(options: Options) -> Profile:
 @_name_or_none
 @click.option("--none", is_flag=True, help="use no profile")
 def use(options: Options) -> int:
-    """Choose the profile for the next commands."""
+    """Choose the active profile."""
     from quorumlog.client.base.errors import UnknownOption
 
     if bool(options.name) == options.none:

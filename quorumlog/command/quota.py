@@ -41,16 +41,24 @@ async def list_quotas(options: Options) -> int:
     ),
 )
 @click.argument("clients", metavar="CLIENTS")
-@click.option("--produce", type=size, default="0", metavar="SIZE", help="bytes a second (default: no limit)")
-@click.option("--consume", type=size, default="0", metavar="SIZE", help="the same for reads from each node")
-@click.option("--requests", type=int, default=0, metavar="N", help="requests a second to each node")
-@click.option("--groups", type=int, default=0, metavar="N", help="consumer groups that it has made")
-@click.option("--members", type=int, default=0, metavar="N", help="consumers that it has in groups")
+@click.option(
+    "--produce", type=size, default="0", metavar="SIZE", help="bytes written per second (default: no limit)"
+)
+@click.option(
+    "--consume", type=size, default="0", metavar="SIZE", help="bytes read per second from each node"
+)
+@click.option("--requests", type=int, default=0, metavar="N", help="requests per second to each node")
+@click.option(
+    "--groups", type=int, default=0, metavar="N", help="number of consumer groups that a client may create"
+)
+@click.option(
+    "--members", type=int, default=0, metavar="N", help="number of group consumers that a client may run"
+)
 async def set_quota(options: Options) -> int:
-    """Limit what each of some clients may do. What is not given has no limit.
+    """Set a quota, which applies to each matching client separately. Omitted options have no limit.
 
-    CLIENTS is a pattern for the names in their certificates, or for the addresses of those without one.
-    --groups and --members count only for those with one.
+    CLIENTS is a pattern that matches client names, or the addresses of clients without a certificate.
+    --groups and --members apply only to authenticated clients.
     """
     if options.clients.startswith(("ipv4:", "ipv6:")):
         warn_ignored("on clients without a name", "groups", "members")
@@ -97,4 +105,4 @@ def _text(number: int) -> str | None:
     return f"{number} B" if number else None
 
 
-quota = Group("quota", "Limit what clients may do.", list_quotas, set_quota, remove)
+quota = Group("quota", "Limit the throughput of clients.", list_quotas, set_quota, remove)

@@ -37,10 +37,10 @@ _MOST: Final = 2**63 - 1
 @click.argument("partition", type=whole(0, 2**31 - 1), metavar="PARTITION")
 @click.argument("offset", type=whole(0, _MOST), metavar="OFFSET")
 def redact(options: Options) -> int:
-    """Hide a record for good: no one can read it any more, and its bytes leave the disks soon after.
+    """Permanently erase a record. It becomes unreadable at once, and is removed from the disks soon after.
 
-    In a compacted topic the older records of its key go, too, and earlier compactions cannot be undone any
-    more. Exit code 1: a node has not heard of it yet, and may still serve the record.
+    In a compacted topic, older records with the same key are erased too, and earlier compactions can no
+    longer be undone. Exit code 1: a node has not applied the redaction yet, and may still serve the record.
     """
     place = f"{options.topic}/{options.partition} at {options.offset}"
     code = declined(options, f"redacting {place}", f"hide the record {place} for good")

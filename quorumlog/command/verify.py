@@ -48,13 +48,13 @@ _MAX_RATE = 1e9  # MB/s; in bytes it still fits 64 bits
     type=real(_MAX_RATE),
     default=0.0,
     metavar="MB/s",
-    help="limit on how fast each node reads (default: the node's setting, 64)",
+    help="maximum read rate of each node (default: the node's setting, 64)",
 )
 def verify(options: Options) -> int:
     """Compare the replicas of a running cluster, or check the data directory of a stopped node.
 
     Each node reads its log from disk, up to the newest entry that all nodes have, and computes a checksum per
-    segment. Exit code 0: all nodes answered, and all segments are equal and undamaged; 1: otherwise.
+    segment. Exit code 0: all nodes responded, and all segments are equal and intact; 1: otherwise.
     """
     if options.json:
         options.output = "json"

@@ -31,10 +31,8 @@ def main() -> int:
     parser.add_argument(
         "--kills", type=int, default=0, help="measure failover over this many kill -9 of the leader"
     )
-    parser.add_argument("--only", default="", help="these kinds of faults alone, separated by commas")
-    parser.add_argument(
-        "--image", default=None, help="an image that is there, instead of one built for this run"
-    )
+    parser.add_argument("--only", default="", help="only these kinds of faults, separated by commas")
+    parser.add_argument("--image", default=None, help="use this existing image instead of building one")
     options = parser.parse_args()
     seed = random.randrange(2**32) if options.seed is None else options.seed
     # An ended terminal ends the run in order: containers and mounts do not go with the process.

@@ -67,8 +67,8 @@ def judge(cases: Sequence[Case], progress: Progress, workers: int, minutes: floa
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make mutants", description=__doc__)
-    parser.add_argument("--only", default="", help="names, with commas between")
-    parser.add_argument("--by", choices=SIDES, help="one side alone")
+    parser.add_argument("--only", default="", help="names of mutants, separated by commas")
+    parser.add_argument("--by", choices=SIDES, help="use only the tests, or only the random runs")
     parser.add_argument("--minutes", type=float, default=math.inf, help="start no mutant after this time")
     parser.add_argument("--workers", type=int, default=os.cpu_count() or 1)
     options = parser.parse_args()

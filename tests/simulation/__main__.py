@@ -29,14 +29,18 @@ def trace(seed: int, nodes: int, seconds: float, mix: str | None) -> Outcome:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make simulate", description=__doc__)
-    parser.add_argument("--seeds", type=int, default=100, help="how many")
-    parser.add_argument("--from", type=int, default=0, dest="first", help="the first of them")
+    parser.add_argument("--seeds", type=int, default=100, help="number of seeds")
+    parser.add_argument("--from", type=int, default=0, dest="first", help="first seed")
     parser.add_argument("--nodes", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=SECONDS, help="simulated, with faults, of each run")
-    parser.add_argument("--mix", choices=sorted(MIXES), help="this mix of faults instead of the seed's own")
-    parser.add_argument("--trace", type=int, help="run this seed alone, and print what happens")
-    parser.add_argument("--stop", action="store_true", help="end at the first violation")
-    parser.add_argument("--workers", type=int, default=os.cpu_count() or 1, help="processes")
+    parser.add_argument(
+        "--seconds", type=float, default=SECONDS, help="simulated seconds of faults in each run"
+    )
+    parser.add_argument(
+        "--mix", choices=sorted(MIXES), help="use this mix of faults (default: chosen by the seed)"
+    )
+    parser.add_argument("--trace", type=int, help="run only this seed, and print its trace")
+    parser.add_argument("--stop", action="store_true", help="stop at the first violation")
+    parser.add_argument("--workers", type=int, default=os.cpu_count() or 1, help="number of processes")
     options = parser.parse_args()
     if options.trace is not None:
         outcome = trace(options.trace, options.nodes, options.seconds, options.mix)

@@ -15,7 +15,7 @@ _ROLES = ("produce", "consume", "admin", "redact")
 
 @command(
     "check",
-    "say whether a client may do something, and why",
+    "check whether a client has a permission, and why",
     CONNECTION,
     OUTPUT,
     example=(
@@ -25,11 +25,11 @@ _ROLES = ("produce", "consume", "admin", "redact")
 )
 @click.argument("client", metavar="CLIENT")
 @click.argument("role", type=OneOf(_ROLES), metavar="ROLE")
-@click.option("--topic", default="", metavar="NAME", help="for this topic (default: for everything)")
-@click.option("--group", default="", metavar="NAME", help="for this consumer group")
-@click.option("--producer", default="", metavar="NAME", help="for this name of a producer")
+@click.option("--topic", default="", metavar="NAME", help="check for this topic (default: the whole cluster)")
+@click.option("--group", default="", metavar="NAME", help="check for this consumer group")
+@click.option("--producer", default="", metavar="NAME", help="check for this producer name")
 async def check(options: Options) -> int:
-    """Say whether a client may do something, and why. Exit code 1: it may not."""
+    """Check whether a client has a permission, and explain why. Exit code 1: access is denied."""
     objects = {"topic": options.topic, "group": options.group, "producer": options.producer}
     async with client_of(options) as client:
         found = await client.check_access(options.role, client=options.client, **objects)
@@ -40,7 +40,7 @@ async def check(options: Options) -> int:
 
 @command("whoami", "", CONNECTION, OUTPUT, example="quorumlog whoami")
 async def whoami(options: Options) -> int:
-    """Print your name, and which roles you have."""
+    """Print your client name and roles."""
     client = client_of(options)
     try:
         found = await client.check_access()  # without connect(), which takes a role
@@ -59,4 +59,4 @@ def _because(reason: str) -> str:
     return f" ({reason})" if reason else ""
 
 
-access = Group("access", "Explain what clients may do.", check)
+access = Group("access", "Check the permissions of clients.", check)

@@ -15,7 +15,7 @@ from quorumlog.command.terminal.output import note, print_structured, print_tabl
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog grant ls")
 async def list_grants(options: Options) -> int:
-    """List what clients may do."""
+    """List the grants."""
     async with client_of(options) as client:
         grants = await client.list_grants(consistency=options.consistency)
     if print_structured(grants, options.output):
@@ -44,12 +44,13 @@ async def list_grants(options: Options) -> int:
 @GROUPS
 @PRODUCERS
 async def add(options: Options) -> int:
-    """Let clients do something.
+    """Grant roles to clients.
 
-    CLIENTS is a pattern for the names in their certificates. ROLES are produce, consume, admin and redact, or
-    those that you have made with `quorumlog role create`.
+    CLIENTS is a pattern that matches user names and the names in certificates. ROLES are produce, consume,
+    admin, redact, or custom roles from `quorumlog role create`.
 
-    With the first grant, all that is not granted is denied. So the first has to make you an administrator.
+    Once a grant exists, everything that is not granted is denied. The first grant must therefore make you an
+    administrator.
     """
     async with client_of(options) as client:
         grant_id = await client.grant(options.clients, **rights_of(options))
@@ -60,13 +61,13 @@ async def add(options: Options) -> int:
 
 @command("rm", "", CONNECTION, aliases=("delete",), example="quorumlog grant rm 83886080")
 @click.argument("grant_id", type=whole(1, 2**63 - 1), metavar="ID")
-@click.option("--last", is_flag=True, help="also if it is the last: then all is open again")
+@click.option("--last", is_flag=True, help="allow removing the last grant, which turns access control off")
 async def remove(options: Options) -> int:
-    """Take a grant back."""
+    """Revoke a grant."""
     async with client_of(options) as client:
         await client.revoke(options.grant_id, last=options.last)
     say(f"grant {options.grant_id} is gone")
     return 0
 
 
-grant = Group("grant", "Say what clients may do.", list_grants, add, remove)
+grant = Group("grant", "Manage access control: grant roles to clients.", list_grants, add, remove)

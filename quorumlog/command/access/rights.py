@@ -21,16 +21,19 @@ TOPICS = click.option(
     metavar="NAME,...",
     multiple=True,
     shell_complete=complete_topics,
-    help="only for these topics; * stands for any characters (default: all, and the whole cluster)",
+    help="limit to these topics; * is a wildcard (default: all topics, and the cluster itself)",
 )
 GROUPS = click.option(
     "--groups",
     metavar="NAME,...",
     multiple=True,
-    help="for these consumer groups (default: all, if for all topics)",
+    help="limit to these consumer groups (default: all; with --topics, none)",
 )
 PRODUCERS = click.option(
-    "--producers", metavar="NAME,...", multiple=True, help="for these names of producers (default: the same)"
+    "--producers",
+    metavar="NAME,...",
+    multiple=True,
+    help="limit to these producer names (default: all; with --topics, none)",
 )
 
 

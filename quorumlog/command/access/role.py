@@ -14,7 +14,7 @@ from quorumlog.command.terminal.output import note, print_structured, print_tabl
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog role ls")
 async def list_roles(options: Options) -> int:
-    """List the roles that were made."""
+    """List the custom roles."""
     async with client_of(options) as client:
         roles = await client.list_roles(consistency=options.consistency)
     if print_structured(roles, options.output):
@@ -42,7 +42,7 @@ async def list_roles(options: Options) -> int:
 @GROUPS
 @PRODUCERS
 async def create(options: Options) -> int:
-    """Make a role, or change one: rights that several grants share."""
+    """Create or replace a role, a named set of permissions."""
     async with client_of(options) as client:
         await client.set_role(options.name, **rights_of(options))
     say(f"role {options.name}: may {options.roles}")
@@ -52,11 +52,11 @@ async def create(options: Options) -> int:
 @command("delete", "", CONNECTION, aliases=("rm",), example="quorumlog role delete shop")
 @click.argument("name", metavar="NAME")
 async def delete(options: Options) -> int:
-    """Remove a role that no grant uses any more."""
+    """Delete a role that no grant uses."""
     async with client_of(options) as client:
         await client.delete_role(options.name)
     say(f"role {options.name} is gone")
     return 0
 
 
-role = Group("role", "Name rights that several grants share.", list_roles, create, delete)
+role = Group("role", "Manage custom roles, which are named sets of permissions.", list_roles, create, delete)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 _name = click.argument("name", metavar="NAME")
 _expiry = click.option(
-    "--expires-after", metavar="DURATION", help="the token stops working then, such as 30d (default: never)"
+    "--expires-after", metavar="DURATION", help="lifetime of the token, such as 30d (default: no expiry)"
 )
 
 
@@ -57,7 +57,7 @@ async def list_users(options: Options) -> int:
 @click.option("--token", is_flag=True, help="print a random token instead of asking for a password")
 @_expiry
 def create(options: Options) -> int:
-    """Create a user. Asks for its password, or reads it from standard input."""
+    """Create a user. The password is prompted for, or read from stdin."""
     if options.expires_after is not None and not options.token:
         raise click.UsageError("--expires-after needs --token")
     code = run(_set, options, None if options.token else _new_password(options), exists=False)
@@ -68,7 +68,7 @@ def create(options: Options) -> int:
 @command("passwd", "change a user's password", CONNECTION, example="quorumlog user passwd alice")
 @_name
 def passwd(options: Options) -> int:
-    """Replace a user's password or token. Asks for the password, or reads it from standard input."""
+    """Replace a user's password or token with a new password, which is prompted for or read from stdin."""
     code = run(_set, options, _new_password(options), exists=True)
     note(f"user {options.name}: password changed")
     return code
@@ -99,7 +99,7 @@ def token(options: Options) -> int:
 )
 @_name
 def delete(options: Options) -> int:
-    """Delete a user, and end its streams. Grants that name it stay."""
+    """Delete a user, and close its streams. Its grants are not removed."""
     code = declined(options, f"deleting {options.name}", f"delete the user {options.name}")
     return run(_delete, options) if code is None else code
 
@@ -143,5 +143,5 @@ async def _expect(client: AsyncClient, name: str, *, exists: bool) -> None:
 
 
 user = Group(
-    "user", "Manage clients that have a password or token.", list_users, create, passwd, token, delete
+    "user", "Manage users, who sign in with a password or token.", list_users, create, passwd, token, delete
 )

@@ -28,9 +28,14 @@ from quorumlog.command.terminal.output import (
 from quorumlog.proto.text import BadText, read_path, text_of
 
 _TARGET = click.argument("target", metavar="TARGET")
-_ID = click.option("--id", "backup_id", default="", metavar="ID", help="which backup (default: the newest)")
+_ID = click.option(
+    "--id", "backup_id", default="", metavar="ID", help="id of the backup (default: the newest)"
+)
 KEY_FILE = click.option(
-    "--key-file", default="", metavar="FILE", help="encryption keys, if the command asks for them"
+    "--key-file",
+    default="",
+    metavar="FILE",
+    help="file with the encryption keys, if the operation needs them",
 )
 _MAX_RATE = 1e9
 
@@ -57,24 +62,25 @@ def _done(options: Options, **job: Any) -> Any | None:
 )
 @_TARGET
 @click.option(
-    "--rate", type=real(_MAX_RATE), default=0.0, metavar="MB/s", help="limit on reading (default: none)"
+    "--rate", type=real(_MAX_RATE), default=0.0, metavar="MB/s", help="maximum read rate (default: no limit)"
 )
 @click.option(
     "--data",
     default="",
     metavar="DIR",
-    help="the data directory of a node that does not run (default: the running cluster)",
+    help="back up this data directory of a stopped node (default: the running cluster)",
 )
 @click.option("--full", is_flag=True, help="copy all records again, instead of reusing the last backup")
 @KEY_FILE
 def create(options: Options) -> int:
-    """Back up a cluster as of one moment, to a directory or an S3-compatible store.
+    """Take a consistent backup of a cluster, to a directory or an S3-compatible store.
 
-    It holds records, topics, settings, groups with their offsets, and producers. The next backup to the same
-    place checks the files of the last one, and copies only what is new, missing or corrupt.
+    A backup holds records, topics, settings, groups with their offsets, and producers. Later backups to the
+    same location are incremental: they verify the existing files, and copy only what is new, missing or
+    corrupt.
 
-    If a majority of the nodes is lost for good, --data makes a backup from one that is left: all that it has,
-    but perhaps not the last records that were acknowledged. A new cluster can begin with it.
+    If a majority of the nodes is permanently lost, use --data to back up a surviving node, and restore a new
+    cluster from that backup. It may lack the most recently acknowledged records.
     """
     if options.data:
         warn_ignored("with --data", "servers")
@@ -88,11 +94,15 @@ def create(options: Options) -> int:
 
 
 @command(
-    "ls", "list the backups in a place", OUTPUT, aliases=("list",), example="quorumlog backup ls /mnt/backups"
+    "ls",
+    "list the backups in a location",
+    OUTPUT,
+    aliases=("list",),
+    example="quorumlog backup ls /mnt/backups",
 )
 @_TARGET
 def list_backups(options: Options) -> int:
-    """List the backups in a place, the oldest first."""
+    """List the backups in a location, oldest first."""
     found = _done(options, do="list")
     if found is None:
         return 1
@@ -109,11 +119,11 @@ def list_backups(options: Options) -> int:
     return 0
 
 
-@command("verify", "read a backup from end to end", OUTPUT, example="quorumlog backup verify /mnt/backups")
+@command("verify", "verify the checksums of a backup", OUTPUT, example="quorumlog backup verify /mnt/backups")
 @_TARGET
 @_ID
 def verify(options: Options) -> int:
-    """Read a backup from end to end, and compare every file with its sum."""
+    """Read a whole backup, and verify the checksum of every file."""
     found = _done(options, do="verify", id=options.backup_id)
     if found is None:
         return 1
@@ -134,14 +144,18 @@ def verify(options: Options) -> int:
 @_TARGET
 @click.option("--keep-last", type=whole(1, MAX_INT32), metavar="N", help="keep the newest N backups")
 @click.option(
-    "--keep-within", type=seconds, metavar="DURATION", help="keep those made within this time of the newest"
+    "--keep-within",
+    type=seconds,
+    metavar="DURATION",
+    help="keep backups made within this time of the newest one",
 )
 @click.option("--dry-run", is_flag=True, help="show what would be deleted, and delete nothing")
 def prune(options: Options) -> int:
     """Delete the backups that neither option keeps, and the files that no remaining backup uses.
 
     The options apply to each cluster name separately, and always keep its newest backup. The files of
-    interrupted backups are deleted too. While a backup to the same place runs, it fails and deletes nothing.
+    interrupted backups are deleted too. If a backup to the same location is running, pruning fails and
+    deletes nothing.
     """
     if options.keep_last is None and options.keep_within is None:
         raise click.UsageError("give --keep-last N, --keep-within DURATION, or both")
@@ -182,25 +196,35 @@ backup = _BackupGroup(
 )
 @click.argument("target", metavar="SOURCE")
 @click.option(
-    "--to", "directory", default="", metavar="DIR", help="make this data directory, for a new cluster"
+    "--to",
+    "directory",
+    default="",
+    metavar="DIR",
+    help="create this data directory for a node of a new cluster",
 )
-@click.option("--node-id", default="n1", metavar="ID", help="of the node that it is for (default: n1)")
-@click.option("--cluster", default="", metavar="NAME", help="name of the new cluster (default: as before)")
+@click.option("--node-id", default="n1", metavar="ID", help="id of that node (default: n1)")
 @click.option(
-    "--keep-all", is_flag=True, help="without the topics' limits by age, which an old backup has passed"
+    "--cluster", default="", metavar="NAME", help="name of the new cluster (default: the original name)"
 )
-@click.option("--topic", default="", metavar="NAME", help="write this topic into the running cluster")
-@click.option("--as", "name", default="", metavar="NAME", help="its new name (default: as before)")
-@click.option("--resume", is_flag=True, help="go on with a topic whose restore was interrupted")
+@click.option(
+    "--keep-all",
+    is_flag=True,
+    help="remove the topics' retention by age, which would delete the records of an old backup",
+)
+@click.option("--topic", default="", metavar="NAME", help="restore this topic into the running cluster")
+@click.option(
+    "--as", "name", default="", metavar="NAME", help="name of the restored topic (default: the original name)"
+)
+@click.option("--resume", is_flag=True, help="resume an interrupted restore of a topic")
 @_ID
 @KEY_FILE
 def restore(options: Options) -> int:
-    """Restore a backup: to the data directory of a node (--to), or a topic to a running cluster (--topic).
+    """Restore a whole backup to a data directory (--to), or one topic to a running cluster (--topic).
 
-    A new cluster begins with the directory. Restore once for each node that it begins with, or add the others
-    later. Clients keep their topics, offsets and groups.
+    --to creates a new cluster with the original topics, offsets and groups. Run it once for each initial
+    node, or restore one node and add the others later.
 
-    A topic comes back with its partitions, records and settings, but its offsets begin at 0.
+    --topic restores a topic's partitions, records and settings, but its offsets restart at 0.
     """
     if bool(options.directory) == bool(options.topic):
         raise click.UsageError("give either --to DIR, for a new cluster, or --topic NAME, for a running one")

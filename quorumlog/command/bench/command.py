@@ -54,9 +54,9 @@ _MODES = {
 _ABOUT = """
 Without TOPIC, the command creates a topic and deletes it at the end. Values are random hexadecimal digits.
 
-With --rate, each record has a planned time, and its latency counts from then, even if the cluster falls
-behind: choose a rate that it can sustain. Without --rate, the next batch starts when one is acknowledged, and
-the latency includes waiting behind other batches. Ctrl-C prints the results so far.
+With --rate, latency is measured from each record's scheduled time, even if the cluster falls behind, so
+choose a rate that it can sustain. Without --rate, the next batch starts when one is acknowledged, and the
+latency includes waiting behind other batches. Ctrl-C prints the results so far.
 """
 
 
@@ -105,7 +105,7 @@ def _options_of(mode: str) -> Parameters:
             metavar="N",
             help=f"number of records (default: {_RECORDS}; with --duration: no limit)",
         ),
-        click.Option(["--duration"], type=seconds, metavar="TIME", help="such as 30s or 2m"),
+        click.Option(["--duration"], type=seconds, metavar="TIME", help="how long to run, such as 30s or 2m"),
         click.Option(
             ["--size"], type=_size, default="100", metavar="BYTES", help="size of a value (default: 100)"
         ),
@@ -115,7 +115,7 @@ def _options_of(mode: str) -> Parameters:
             ["-z", "--compression"],
             type=OneOf(("none", "lz4", "zstd")),
             default="none",
-            help="default: none",
+            help="compression codec (default: none)",
         ),
         click.Option(
             ["-p", "--partitions"],

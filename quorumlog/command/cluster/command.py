@@ -157,17 +157,17 @@ def _wide_row(status: ClusterStatus, node: NodeStatus, lag: int | None) -> tuple
 
 @command(
     "upgrade",
-    "let the cluster use the features of a new version",
+    "raise the feature level after an upgrade",
     CONNECTION,
     OUTPUT,
     example="quorumlog cluster upgrade",
 )
 async def upgrade(options: Options) -> int:
-    """Let the cluster use the features of a new version, once every node runs it.
+    """Raise the cluster's feature level, after every node has been upgraded.
 
-    The log keeps its feature level while nodes are updated one by one, so an older version can still read it.
-    This raises the level as far as all nodes know it. Afterwards older versions refuse the log: there is no
-    way back.
+    During a rolling upgrade the log keeps its feature level, so older versions can still read it. This
+    command raises it to the highest level that all nodes support. It cannot be undone: afterwards, older
+    versions refuse to open the log.
     """
     async with client_of(options) as client:
         before = (await client.status(local=True)).feature_level
@@ -180,16 +180,18 @@ async def upgrade(options: Options) -> int:
 
 @command(
     "undo-clean",
-    "take the compactions of the last hour back",
+    "undo recent compactions",
     CONNECTION,
     OUTPUT,
     example=("quorumlog cluster undo-clean", "quorumlog cluster undo-clean orders"),
 )
-@click.argument("topics", nargs=-1, metavar="[NAME]...", shell_complete=complete_topics)
+@click.argument("topics", nargs=-1, metavar="NAME", shell_complete=complete_topics)
 async def undo_clean(options: Options) -> int:
-    """Have all records back that the compactions of the last hour have taken out.
+    """Undo recent compactions, and restore the records that they deleted.
 
-    For a topic that was compacted by mistake. It is not compacted any more then; without names, none is.
+    Use this if a topic was compacted by mistake; it also turns compaction off for that topic. Without NAME,
+    it applies to every topic with a compaction that can be undone. The window is log.clean_undo, one hour by
+    default.
     """
     async with client_of(options) as client:
         names = options.topics or [
@@ -214,11 +216,11 @@ async def undo_clean(options: Options) -> int:
     example="quorumlog cluster rewind-time",
 )
 async def rewind_time(options: Options) -> int:
-    """Set the log's time back to the clocks of the nodes, which ends the alarm LOG_TIME_AHEAD.
+    """Set the log's time back to the nodes' clocks, which clears the alarm LOG_TIME_AHEAD.
 
-    Records with an append time in the future count as appended now. This cannot be undone, so correct the
-    clocks first: the command refuses if a node's clock is more than a minute behind that of this machine.
-    If the log's time is not ahead, it changes nothing.
+    Records with an append time in the future then count as appended now. This cannot be undone, so correct
+    the clocks first. The command refuses if a node's clock is more than a minute behind this machine's. If
+    the log's time is not ahead, nothing changes.
     """
     from quorumlog.client.base.errors import InvalidRequest
 
@@ -236,7 +238,7 @@ async def rewind_time(options: Options) -> int:
 
 cluster = Group(
     "cluster",
-    "Show the nodes; change members, leader and settings.",
+    "Show the cluster's status; change its members, leader and settings.",
     status,
     top,
     add,

@@ -39,13 +39,13 @@ if TYPE_CHECKING:
     default="",
     metavar="NODE",
     shell_complete=complete_nodes,
-    help="node whose settings to show: an id or host:port (default: the node that answers)",
+    help="node whose settings to show: an id or host:port (default: the node that responds)",
 )
 async def get(options: Options) -> int:
     """Show the settings of the cluster and of a node.
 
-    Settings of the cluster are replicated: change them with `set`. Settings of a node are in its
-    configuration: change them there, and restart the node. With one KEY, the output is only its value.
+    Cluster settings are replicated; change them with `set`. To change a node setting, edit the node's
+    configuration and restart it. With one KEY, only its value is printed.
     """
     async with client_of(options) as client:
         settings = await client.settings(options.node)
@@ -77,15 +77,14 @@ async def get(options: Options) -> int:
 async def set_(options: Options) -> int:
     """Change a setting of the whole cluster, without a restart.
 
-    log.sync decides when nodes write a record to disk:
+    log.sync decides when nodes fsync a record:
       always      before they acknowledge it
-      interval    some milliseconds later
-      os          when the operating system does it
-    With interval and os, a power loss on several nodes at once can lose acknowledged records.
+      interval    within a second
+      os          when the operating system decides
+    With interval and os, a power failure can lose acknowledged records.
 
-    Limits of the log (log.retention_age, log.retention_bytes, log.reclaim_within, log.replay_bytes) count in
-    place of those in the nodes' configurations. VALUE `none` takes a limit away; with `default` the
-    configurations count again.
+    log.retention_age, log.retention_bytes, log.reclaim_within and log.replay_bytes override the values in the
+    nodes' configurations. The VALUE `none` removes a limit, and `default` removes the override.
     """
     async with client_of(options) as client:
         known = await client.settings()

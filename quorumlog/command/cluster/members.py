@@ -38,7 +38,7 @@ _node = click.argument(
     "node", cls=Argument, metavar="NODE", shell_complete=complete_nodes, about="the node_id"
 )
 _address = click.argument(
-    "address", cls=Argument, metavar="PEER_ADDRESS", about="host:port where the other nodes connect to it"
+    "address", cls=Argument, metavar="PEER_ADDRESS", about="the node's peer address, as host:port"
 )
 
 
@@ -50,14 +50,14 @@ _address = click.argument(
     type=timeout(),
     default=_ADD_TIMEOUT_S,
     metavar="SECONDS",
-    help=f"longest time to wait (default: {_ADD_TIMEOUT_S:g})",
+    help=f"maximum time to wait (default: {_ADD_TIMEOUT_S:g})",
 )
 async def add(options: Options) -> int:
-    """Add a node, and wait until it votes.
+    """Add a node, and wait until it is a voter.
 
-    First start the node, with all members and itself in `peers` of its configuration. It copies the log as a
-    learner, without a vote, and becomes a voter when it has caught up. That also happens if you stop this
-    command; run it again to go on waiting.
+    First start the node, with itself and all members in its `peers` setting. It copies the log as a
+    non-voting learner, and is promoted when it has caught up. This continues if you interrupt the command;
+    run it again to resume waiting.
     """
     import asyncio
 
@@ -122,9 +122,9 @@ def _progress(status: ClusterStatus, node_id: str) -> str:
 def remove(options: Options) -> int:
     """Remove a node from the cluster.
 
-    If it is the leader, it hands over first. The command fails, without a change, if the other nodes that
-    answer are not a majority. The removed node keeps running: stop it, and delete its data directory before
-    you add it again under the same name.
+    A leader transfers its leadership first. The command fails and changes nothing if the remaining reachable
+    nodes would not be a majority. The removed node keeps running, so stop it. Delete its data directory
+    before you add it again under the same id.
     """
     code = declined(options, f"removing {options.node}", f"remove {options.node} from the cluster")
     return run(_remove, options) if code is None else code
@@ -178,9 +178,9 @@ async def set_address(options: Options) -> int:
     about="the next leader (default: the follower with the longest log)",
 )
 async def transfer(options: Options) -> int:
-    """Move leadership to another node, without an election timeout.
+    """Transfer leadership to another node, without waiting for an election timeout.
 
-    Writes wait for some tens of milliseconds. The command fails, and the leader stays, if the node is not a
+    Writes pause for some tens of milliseconds. The transfer fails, and the leader stays, if the node is not a
     voter, is not connected, or does not catch up within two seconds.
     """
     async with client_of(options) as client:
@@ -199,7 +199,7 @@ async def transfer(options: Options) -> int:
 )
 @_node
 async def check_stop(options: Options) -> int:
-    """Check if the cluster keeps working when you stop this node now.
+    """Check whether the cluster stays available if you stop this node now.
 
     Exit code 0: yes; 1: no.
     """
@@ -214,7 +214,7 @@ async def check_stop(options: Options) -> int:
 async def members(options: Options) -> int:
     """Show the members of the cluster, with their problems below the table.
 
-    Voters count towards a majority. Learners are new and still copy the log; then they become voters.
+    Voters count towards a majority. Learners are new nodes that become voters when they have copied the log.
     """
     async with client_of(options) as client:
         status = await client.status()

@@ -29,7 +29,7 @@ If several nodes are left, use the one with the most recent last change."""
 
 @command(
     "reset",
-    "begin again with one node, if a majority is lost for good",
+    "start a new cluster from one node, after losing a majority",
     OUTPUT,
     CONFIRMATION,
     example="quorumlog cluster reset /srv/quorumlog --to /srv/quorumlog-new",
@@ -44,10 +44,10 @@ If several nodes are left, use the one with the most recent last change."""
 @click.option("--to", required=True, metavar="DIR", help="the node's new data directory")
 @KEY_FILE
 def reset(options: Options) -> int:
-    """Begin a new cluster with the data of one node, if a majority is lost for good.
+    """Start a new cluster from the data of one node, after a majority is permanently lost.
 
-    Stop all nodes that are left first. The command says what may be lost, and asks. PATH stays as it is; the
-    disk of DIR needs room for twice its records.
+    Stop all surviving nodes first. The command shows what may be lost, and asks for confirmation. It does not
+    change PATH. DIR needs free space for twice the size of the records.
     """
     try:
         return _reset(options, Path(options.to).absolute())

@@ -27,14 +27,14 @@ _TAIL_COUNT = 10  # as tail(1)
 _CONSUME = """\
 Print the records of topics from the start, then wait for new ones.
 
-The command ends with Ctrl-C (exit code 130), or at the limit that -n, -e, -o or --timeout-ms sets (exit code
-0). Records of one partition stay in order. By default it prints the value of each record on a line.
+It runs until Ctrl-C (exit code 130), or until the limit set by -n, -e, -o or --timeout-ms (exit code 0).
+Records of one partition stay in order. By default, it prints each record's value on a line.
 
 Values of -o:
   start        from the first record (default)
   end          only new records
   N  +N  -N    from offset N; skip the first N records; only the last N records
-  N:M          from N up to M, without M; N and M as above; also N: and :M
+  N:M          from N up to but excluding M; N and M as above; also N: and :M
   :end         up to the current end, as with -e
   @TIME        from the first record appended at TIME or later
   @TIME:TIME   up to the second time; it can also be `end`, or a duration: 1h30m
@@ -42,17 +42,17 @@ Values of -o:
   TIME is 2025-01-31, 2025-01-31T12:00 (local), 2025-01-31T12:00Z, seconds or
   milliseconds since 1970 (10 or 13 digits), or relative to now: -90s -1h30m -2d
 
-Offsets and counts apply to each partition. With -r the newest record comes first, and the command ends at the
+Offsets and counts apply to each partition. With -r the newest record comes first, and reading stops at the
 oldest.
 """
 _TAIL = f"""\
 Print the last records of topics, then wait for new ones, as tail -f does for a file.
 
-The command ends with Ctrl-C (exit code 130), or at the limit that -e or --timeout-ms sets (exit code 0). It
+It runs until Ctrl-C (exit code 130), or until the limit set by -e or --timeout-ms (exit code 0). It
 is short for `quorumlog consume -o -{_TAIL_COUNT}`.
 """
 _FORMAT = """\
-Letters for templates in -f, as in kcat:
+Placeholders for templates in -f, as in kcat:
   %t topic      %p partition    %o offset    %T timestamp in ms
   %k key        %v, %s value    %K, %V, %S length of key or value; -1: null
   %d timestamp as a date        %d{...} in a format of strftime: %d{%H:%M:%S}
@@ -86,17 +86,22 @@ _READING = (
         type=_format,
         default="text",
         metavar="FORMAT",
-        help="text: the value (default); json: a JSON object per line; pretty: for reading, on several "
-        "lines; or a template, see below",
+        help="text: the value (default); json: one JSON object per line; pretty: several readable lines; or "
+        "a template, see below",
     ),
     click.Option(["-J", "as_json"], is_flag=True, help="same as --format json"),
     click.Option(
         ["--key"],
         type=_pattern,
         metavar="REGEX",
-        help="only records whose key matches; ^ and $ match its ends",
+        help="only records whose key matches this regular expression",
     ),
-    click.Option(["--value"], type=_pattern, metavar="REGEX", help="only records whose value matches"),
+    click.Option(
+        ["--value"],
+        type=_pattern,
+        metavar="REGEX",
+        help="only records whose value matches this regular expression",
+    ),
     click.Option(
         ["--regex"],
         is_flag=True,
@@ -129,7 +134,7 @@ _READING = (
     click.Option(
         ["--after"],
         metavar="TOKEN",
-        help="see at least this write: the `token` of its acknowledgement, as JSON output has it",
+        help="read your own write: the `token` from the JSON output of its acknowledgement",
     ),
 )
 
@@ -170,8 +175,8 @@ _READING = (
     "--group",
     metavar="GROUP",
     shell_complete=complete_groups,
-    help="share the partitions with the other consumers of this group, and go on where it was; -o counts "
-    "only for partitions that are new to the group",
+    help="join this consumer group, and resume at its committed offsets; -o applies only to partitions "
+    "without one",
 )
 async def consume(options: Options) -> int:
     if options.from_beginning:

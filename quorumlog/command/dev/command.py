@@ -51,12 +51,17 @@ def _cluster(options: Options) -> DevCluster:
 
 @command("start", "", _DIRECTORY, example="quorumlog dev start --nodes 1")
 @click.option(
-    "--nodes", type=node_count, metavar="N", help="number of nodes: 1, 3 or 5 (default: as before, else 3)"
+    "--nodes",
+    type=node_count,
+    metavar="N",
+    help="number of nodes: 1, 3 or 5 (default: the previous value, or 3)",
 )
-@click.option("--port", type=_port, metavar="PORT", help="client port of n1 (default: as before, else 9650)")
-@click.option("--no-restart", is_flag=True, help="do not restart nodes that end")
+@click.option(
+    "--port", type=_port, metavar="PORT", help="client port of n1 (default: the previous value, or 9650)"
+)
+@click.option("--no-restart", is_flag=True, help="do not restart nodes that exit")
 def start(options: Options) -> int:
-    """Start the cluster, and wait until it serves."""
+    """Start the cluster, and wait until it is ready."""
     from quorumlog.command.shell.profile_file import load_profiles, save_profiles
     from quorumlog.command.shell.profiles import Profile
     from quorumlog.command.terminal.output import counted, note

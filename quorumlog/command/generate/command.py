@@ -27,7 +27,7 @@ _OUTPUT = (
         ["-o", "--output"],
         metavar="DIR",
         shell_complete=complete_directories,
-        help="write to this directory (default: print)",
+        help="write to this directory (default: stdout)",
     ),
     *CONFIRMATION,
 )
@@ -35,7 +35,7 @@ _OUTPUT = (
 
 @command(
     "prometheus",
-    "write a configuration for Prometheus that scrapes this cluster",
+    "write a Prometheus configuration that scrapes this cluster",
     _OUTPUT,
     CONNECTION,
     example=(
@@ -43,19 +43,19 @@ _OUTPUT = (
         "quorumlog generate prometheus --alertmanager localhost:9093 -o monitoring",
     ),
 )
-@click.option("--alertmanager", default="", metavar="HOST:PORT", help="where alerts go")
+@click.option("--alertmanager", default="", metavar="HOST:PORT", help="address of Alertmanager")
 @click.option(
     "--interval",
     type=whole(1, 3600),
     default="15",
     metavar="SECONDS",
-    help="between two looks at each node (default: 15)",
+    help="scrape interval (default: 15)",
 )
 async def prometheus(options: Options) -> int:
-    """Write a configuration for Prometheus that scrapes the nodes of this cluster.
+    """Write a Prometheus configuration that scrapes the nodes of this cluster.
 
-    With TLS, Prometheus shows the same certificate as this command. It reads rules from *.rules.yml beside
-    its configuration.
+    With TLS, Prometheus uses the same client certificate as this command. It loads rules from *.rules.yml in
+    the directory of the configuration.
     """
     from quorumlog.command.generate.scraping import NAME, Scraping, TlsFiles, prometheus_file
 
@@ -91,17 +91,17 @@ def _why_left_out(node: NodeStatus) -> str:
     ),
 )
 @click.option(
-    "--runbooks", default="", metavar="URL", help="where your docs/runbooks.md is: alerts link to it"
+    "--runbooks", default="", metavar="URL", help="URL of your copy of docs/runbooks.md, for links in alerts"
 )
 @click.option(
     "--faster",
     type=whole(1, _FASTER_MAX),
     default="1",
     metavar="N",
-    help="make all durations N times shorter, to try the alerts",
+    help="divide all durations by N, to test the alerts",
 )
 def alerts(options: Options) -> int:
-    """Write the rules for Prometheus: alerts, and the series that they need."""
+    """Write the alerting and recording rules for Prometheus."""
     from quorumlog.command.generate.rule_file import NAME, rule_file
 
     return _write(options, {NAME: rule_file(options.runbooks, options.faster)})
@@ -125,7 +125,7 @@ def alerts(options: Options) -> int:
     about=f"{', '.join(_NAMES)} (default: all, which needs --output)",
 )
 def grafana(options: Options) -> int:
-    """Write dashboards for Grafana."""
+    """Write Grafana dashboards."""
     if options.dashboard is None and options.output is None:
         raise click.UsageError(f"expected --output, or one of {', '.join(_NAMES)}")
     names = _NAMES if options.dashboard is None else (options.dashboard,)
@@ -160,7 +160,7 @@ def _write(options: Options, files: Mapping[str, str]) -> int:
 
 generate = Group(
     "generate",
-    "Write configurations for Prometheus, and dashboards for Grafana.",
+    "Generate Prometheus configuration and Grafana dashboards.",
     prometheus,
     alerts,
     grafana,

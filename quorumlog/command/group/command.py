@@ -57,7 +57,7 @@ async def list_groups(options: Options) -> int:
 @command("describe", "", OUTPUT, CONSISTENCY, CONNECTION, example="quorumlog group describe billing")
 @_one
 async def describe(options: Options) -> int:
-    """Show where a group is in each partition, and who reads it."""
+    """Show a group's offset, lag and consumer for each partition."""
     async with client_of(options) as client:
         group = await client.describe_group(options.group, consistency=options.consistency)
     if print_structured(group, options.output):
@@ -96,7 +96,7 @@ async def describe(options: Options) -> int:
 @command("explain", "", OUTPUT, CONSISTENCY, CONNECTION, example="quorumlog group explain billing")
 @_one
 async def explain(options: Options) -> int:
-    """Show what happened in a group lately, and what it waits for."""
+    """Show a group's recent events, and what it is waiting for."""
     async with client_of(options) as client:
         group = await client.describe_group(options.group, consistency=options.consistency)
     if print_structured({"events": group.events, "waits_for": _waits(group)}, options.output):
@@ -120,9 +120,11 @@ async def explain(options: Options) -> int:
     example=("quorumlog group lag billing", "quorumlog group lag billing --most 1000 || alert"),
 )
 @_several
-@click.option("--most", type=int, metavar="N", help="exit with 1 if a group lacks more records than this")
+@click.option(
+    "--most", type=int, metavar="N", help="exit with code 1 if a group's lag exceeds this many records"
+)
 async def lag(options: Options) -> int:
-    """Show how many records groups have not done yet, and for how long the oldest has waited."""
+    """Show the lag of groups, in records and in time."""
     async with client_of(options) as client:
         groups = [
             await client.describe_group(name, consistency=options.consistency) for name in options.groups
@@ -160,53 +162,58 @@ def _seconds_or_default(text: str) -> float | str:
 @click.option(
     "--start",
     metavar="WHERE",
-    help="where it begins in a partition that is new to it: earliest, latest, a time",
+    help="where to start in a partition without a committed offset: earliest, latest or a time",
 )
 @click.option(
     "--assignor",
     type=OneOf(("sticky", "range")),
-    help="sticky: move as few partitions as possible (default); range: equal partition numbers of several "
-    "topics to one consumer",
+    help="sticky: reassign as few partitions as possible (default); range: assign the same partition "
+    "numbers of all topics to one consumer",
 )
 @click.option(
     "--expires-after",
     metavar="DURATION",
     type=_seconds_or_default,
-    help="delete it when no one has used it for so long, as 90d; 0s: never; default: back to 30d",
+    help="delete the group after it is unused for this long, such as 90d; 0s: never; `default`: reset to 30d",
 )
 @click.option(
     "--stall",
     metavar="DURATION",
     type=seconds,
-    help="give the partitions of a consumer to others when its program has asked for no record for so long, "
-    "as 5m; 0s: never (default)",
+    help="reassign a consumer's partitions if it does not poll for this long, such as 5m; 0s: never "
+    "(default)",
 )
 @click.option(
-    "--max-attempts", type=int, metavar="N", help="queues: then a record is a dead letter (default: 5)"
+    "--max-attempts",
+    type=int,
+    metavar="N",
+    help="queues: attempts before a job becomes a dead letter (default: 5)",
 )
 @click.option(
     "--dead-letters",
     metavar="TOPIC",
     shell_complete=complete_topics,
-    help="queues: where those go; '': nowhere, they are tried on",
+    help="queues: the dead-letter topic; '': none, so failed jobs keep being retried",
 )
 @click.option(
     "--handler-timeout",
     metavar="DURATION",
     type=seconds,
-    help="queues: how long a consumer may work on a job (default: 10m)",
+    help="queues: how long a worker may take for one job (default: 10m)",
 )
-@click.option("--max-in-flight", type=int, metavar="N", help="queues: jobs in hand at a time; 0: no limit")
-@click.option("--max-per-second", type=int, metavar="N", help="queues: jobs given out; 0: no limit")
+@click.option("--max-in-flight", type=int, metavar="N", help="queues: maximum jobs in flight; 0: no limit")
 @click.option(
-    "--max-age", metavar="DURATION", type=seconds, help="queues: leave out what is older; 0s: nothing"
+    "--max-per-second", type=int, metavar="N", help="queues: maximum jobs delivered per second; 0: no limit"
+)
+@click.option(
+    "--max-age", metavar="DURATION", type=seconds, help="queues: skip jobs older than this; 0s: no limit"
 )
 @click.option(
     "--weight",
     "weights",
     multiple=True,
     metavar="TOPIC=N",
-    help="queues: N jobs of TOPIC for each one of another topic; may be repeated",
+    help="queues: deliver N jobs of TOPIC for each job of another topic; may be repeated",
 )
 async def configure(options: Options) -> int:
     """Change the settings of a group."""
@@ -321,7 +328,7 @@ def _time(time_ms: int) -> str:
 
 group = Group(
     "group",
-    "Show consumer groups, their lag and their offsets, and change them.",
+    "Inspect and manage consumer groups and queues.",
     list_groups,
     describe,
     explain,

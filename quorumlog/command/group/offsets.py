@@ -27,12 +27,12 @@ _LINE_LENGTH_MAX: Final = 1_000  # a topic's name has at most 249 characters
 _one = click.argument("group", metavar="GROUP", shell_complete=complete_groups)
 
 _SEEK = """\
-Have a group go on elsewhere, also while it reads.
+Reset a group's offsets, even while it is consuming.
 
-Without --execute the command only shows what would change.
+Without --execute, this is a dry run that shows what would change.
 
 Values of --to:
-  start  end   the first record there is; only new records
+  start  end   the oldest record; only new records
   N  +N  -N    offset N; skip the first N records; only the last N records
   @TIME        the first record appended at TIME or later; see quorumlog consume
 """
@@ -40,7 +40,7 @@ Values of --to:
 
 @command(
     "seek",
-    "have a group go on elsewhere, also while it reads",
+    "reset a group's offsets, even while it is consuming",
     OUTPUT,
     CONNECTION,
     help=_SEEK,
@@ -51,22 +51,22 @@ Values of --to:
     ),
 )
 @_one
-@click.option("--to", metavar="WHERE", help="see above")
+@click.option("--to", metavar="WHERE", help="the new position, see above")
 @click.option(
     "--topic",
     "topics",
     multiple=True,
     metavar="TOPIC",
     shell_complete=complete_topics,
-    help="only this topic; may be repeated (default: all of the group)",
+    help="only this topic; may be repeated (default: all topics of the group)",
 )
 @click.option(
     "--from-file",
     metavar="FILE",
     shell_complete=complete_files,
-    help="offsets as `quorumlog group export` has written them; -: stdin",
+    help="read offsets in the format of `quorumlog group export`; -: stdin",
 )
-@click.option("--execute", is_flag=True, help="do it")
+@click.option("--execute", is_flag=True, help="apply the change (default: a dry run)")
 async def seek(options: Options) -> int:
     async with client_of(options) as client:
         offsets = await _wanted(client, options)
@@ -181,7 +181,7 @@ async def _check(client: AsyncClient, offsets: dict[TopicPartition, int]) -> Non
 )
 @_one
 async def export(options: Options) -> int:
-    """Print the offsets of a group, as lines that `group seek --from-file` takes."""
+    """Print a group's offsets, for `group seek --from-file`."""
     async with client_of(options) as client:
         group = await client.describe_group(options.group)
     for (topic, partition), offset in sorted(group.offsets.items()):

@@ -26,10 +26,16 @@ _one = click.argument("group", metavar="GROUP", shell_complete=complete_groups)
     "pause", "", CONNECTION, example=("quorumlog group pause mail", "quorumlog group pause mail --for 2h")
 )
 @_one
-@click.option("--for", "for_s", metavar="DURATION", type=seconds, help="as 2h (default: until it is resumed)")
+@click.option(
+    "--for",
+    "for_s",
+    metavar="DURATION",
+    type=seconds,
+    help="how long to pause, such as 2h (default: until it is resumed)",
+)
 @click.option("--reason", default="", metavar="TEXT", help="shown by `quorumlog group describe`")
 async def pause(options: Options) -> int:
-    """Have a queue give out no jobs. Those in hand go on."""
+    """Stop delivering a queue's jobs, but let those in flight finish."""
     async with client_of(options) as client:
         for_ms = None if options.for_s is None else int(options.for_s * 1000)
         await client.pause_group(options.group, for_ms, options.reason)
@@ -40,7 +46,7 @@ async def pause(options: Options) -> int:
 @command("resume", "", CONNECTION, example="quorumlog group resume mail")
 @_one
 async def resume(options: Options) -> int:
-    """Have a queue go on after `group pause`."""
+    """Resume a paused queue."""
     async with client_of(options) as client:
         await client.resume_group(options.group)
     say(f"{options.group}: resumed")
@@ -59,11 +65,11 @@ async def resume(options: Options) -> int:
     "--which",
     type=OneOf(("ready", "delayed", "in-flight", "dead")),
     default="ready",
-    help="delayed: have failed, or were sent for later; in-flight: consumers have them (default: ready)",
+    help="delayed: waiting for a retry or their due time; in-flight: held by workers (default: ready)",
 )
-@click.option("-n", "--count", type=int, default=10, metavar="N", help="how many at most (default: 10)")
+@click.option("-n", "--count", type=int, default=10, metavar="N", help="maximum number of jobs (default: 10)")
 async def peek(options: Options) -> int:
-    """Show jobs of a queue, and take none."""
+    """Show a queue's jobs without consuming them."""
     async with client_of(options) as client:
         which = options.which.replace("-", "_")
         found = await client.peek_group(options.group, which, max_records=options.count)
@@ -97,7 +103,7 @@ def _text(content: bytes | None) -> str | None:
 @command("redrive", "", CONFIRMATION, CONNECTION, example="quorumlog group redrive mail")
 @_one
 def redrive(options: Options) -> int:
-    """Give a queue its dead letters again, each once. Other readers of the topic get nothing."""
+    """Requeue each dead letter once, for this queue only."""
     name = options.group
     code = declined(options, f"giving {name} its dead letters again", f"give {name} its dead letters again")
     return run(_redrive, options) if code is None else code

@@ -16,7 +16,7 @@ _DEFAULT_DELIVERY_TIMEOUT_S = 30.0  # shorter than that of the library: the user
 _MAX_TIMESTAMP_MS = (1 << 62) - 1  # arguments.TIMESTAMP_MS_MAX, which is not loaded yet
 
 _FORMAT = """\
-Letters for templates in -f, with text between them:
+Placeholders for templates in -f, separated by literal text:
   %k key          %v, %s value         %p partition
   %T timestamp    %h headers as name=value,...
   A field ends at the first occurrence of the text after it; the last field ends
@@ -48,7 +48,7 @@ Letters for templates in -f, with text between them:
     "--output",
     type=OneOf(("text", "wide", "json", "pretty", "yaml")),
     default="text",
-    help="print acknowledgements: text: none (default); wide: a line each; or JSON or YAML",
+    help="how to print acknowledgements: text: not at all (default); wide: one line each; or JSON or YAML",
 )
 @click.option(
     "-i",
@@ -67,7 +67,11 @@ Letters for templates in -f, with text between them:
     help=r"separator between records, such as '\0' (default: LF or CRLF); for CSV, between columns",
 )
 @click.option("--whole", is_flag=True, help="send each file as one record")
-@click.option("--raw", is_flag=True, help="keep every byte: a byte order mark, UTF-16, and CR before LF")
+@click.option(
+    "--raw",
+    is_flag=True,
+    help="send the exact bytes: do not strip a byte order mark or CR, and do not decode UTF-16",
+)
 @click.option(
     "-f",
     "--format",
@@ -92,7 +96,7 @@ Letters for templates in -f, with text between them:
     "--partition",
     type=whole(0, MAX_INT32),
     metavar="N",
-    help="partition (default: by key; without a key, in turn)",
+    help="partition (default: by key; round-robin without a key)",
 )
 @click.option(
     "-T",
@@ -102,9 +106,13 @@ Letters for templates in -f, with text between them:
     help="timestamp of the records, in ms since 1970 (default: now)",
 )
 @click.option(
-    "-z", "--compression", type=OneOf(("none", "lz4", "zstd")), default="none", help="default: none"
+    "-z",
+    "--compression",
+    type=OneOf(("none", "lz4", "zstd")),
+    default="none",
+    help="compression codec (default: none)",
 )
-@click.option("-Z", "--tombstones", is_flag=True, help="send null for empty values")
+@click.option("-Z", "--tombstones", is_flag=True, help="send empty values as tombstones (null)")
 @click.option(
     "--acks",
     default="all",
@@ -116,13 +124,13 @@ Letters for templates in -f, with text between them:
     type=timeout(above_zero=True),
     default=_DEFAULT_DELIVERY_TIMEOUT_S,
     metavar="SECONDS",
-    help=f"longest time for a record, with all retries (default: {_DEFAULT_DELIVERY_TIMEOUT_S:g})",
+    help=f"timeout for a record, including retries (default: {_DEFAULT_DELIVERY_TIMEOUT_S:g})",
 )
 def produce(options: Options) -> int:
-    """Send values to a topic, or the lines of stdin or files, as one record each.
+    """Send records to a topic: one for each VALUE, or for each line of stdin or the input files.
 
-    A majority of the nodes acknowledges each record. At the end, a summary goes to stderr. The exit code is 1
-    if any record was not acknowledged.
+    A majority of the nodes acknowledges each record. At the end, a summary is printed to stderr. The exit
+    code is 1 if any record was not acknowledged.
     """
     from quorumlog.command.produce.line_producer import send_lines  # see main.py
 

@@ -18,13 +18,13 @@ CONNECTION = (
     CommonOption(
         ["-s", "--servers", "--bootstrap-servers"],
         metavar="HOST:PORT,...",
-        help=f"nodes to connect to first (default: those of the profile, else {DEFAULT_SERVERS})",
+        help=f"bootstrap nodes (default: those of the profile, or {DEFAULT_SERVERS})",
     ),
     CommonOption(
         ["--ca"],
         metavar="FILE",
         shell_complete=complete_files,
-        help="certificate of the trusted authority; with --cert and --cert-key it turns on TLS",
+        help="CA certificate; enables TLS, with a client certificate, user or token",
     ),
     CommonOption(["--cert"], metavar="FILE", shell_complete=complete_files, help="the client's certificate"),
     CommonOption(["--cert-key"], metavar="FILE", shell_complete=complete_files, help="private key of --cert"),
@@ -33,7 +33,7 @@ CONNECTION = (
         ["--password-file"],
         metavar="FILE",
         shell_complete=complete_files,
-        help="file with the password of --user (default: $QUORUMLOG_PASSWORD, else ask)",
+        help="file with the password of --user (default: $QUORUMLOG_PASSWORD, or a prompt)",
     ),
     CommonOption(
         ["--token-file"],
@@ -45,7 +45,7 @@ CONNECTION = (
         ["--profile"],
         metavar="NAME",
         shell_complete=complete_profiles,
-        help="connection profile, see `quorumlog profile` (default: the one in use)",
+        help="connection profile, see `quorumlog profile` (default: the active one)",
     ),
     *VERBOSITY,
 )
@@ -66,8 +66,8 @@ CONSISTENCY = (
         ["--consistency"],
         type=OneOf(("session", "committed", "linearizable")),
         default="session",
-        help="linearizable: every write acknowledged so far, confirmed by a majority; committed: the "
-        "committed state of the node that answers; session: also this client's own writes (default)",
+        help="session: includes this client's own writes (default); committed: whatever the responding node "
+        "has, however stale; linearizable: includes every acknowledged write",
     ),
 )
 

@@ -54,13 +54,13 @@ def _interval(text: str) -> float:
     "--iterations",
     type=whole(1, MAX_INT32),
     metavar="N",
-    help="end after N intervals (default: no limit)",
+    help="exit after N intervals (default: no limit)",
 )
 async def top(options: Options) -> int:
     """Watch the cluster live: leader, nodes, topics and events.
 
-    The command asks each node 20 times a second, so it measures the time without a leader to a tenth of a
-    second. On a terminal, q or Ctrl-C ends it. To a pipe, and with -o json, it prints a report per interval.
+    It polls each node 20 times a second, so it measures the time without a leader to a tenth of a second. On
+    a terminal, press q or Ctrl-C to exit. In a pipe, or with -o json, it prints one report per interval.
     """
     from quorumlog.client.base.errors import Attempt, ConnectionFailed
     from quorumlog.client.connection.endpoints import parse_servers

@@ -33,9 +33,9 @@ LIMITS = click.option(
     "config",
     multiple=True,
     metavar="KEY=VALUE",
-    help="what to keep of each partition: retention=7d, retention_bytes=10GB, retention_records=1000000, "
-    "cleanup=compact (the newest record of each key), max_record_bytes=100KB, key_guards=true; Kafka's "
-    "names are understood, too; may be repeated",
+    help="a topic setting; may be repeated: retention=7d, retention_bytes=10GB, "
+    "retention_records=1000000, cleanup=compact, max_record_bytes=100KB, key_guards=true; retention"
+    " applies per partition; Kafka's names also work",
 )
 _one = click.argument("topic", metavar="NAME", shell_complete=complete_topics)
 
@@ -99,7 +99,7 @@ def limits_of(topic: Topic) -> str:
 
 @command(
     "alter",
-    "change how much of a topic is kept",
+    "change a topic's retention and other settings",
     OUTPUT,
     CONNECTION,
     example=(
@@ -110,9 +110,9 @@ def limits_of(topic: Topic) -> str:
 @_one
 @LIMITS
 async def alter(options: Options) -> int:
-    """Change how much of a topic is kept.
+    """Change a topic's retention and other settings.
 
-    What is beyond a new limit can no longer be read within seconds. With several limits, each one counts.
+    Records beyond a new limit become unreadable within seconds. If several limits are set, all of them apply.
     """
     config = config_of(options.config)
     async with client_of(options) as client:
@@ -125,7 +125,7 @@ async def alter(options: Options) -> int:
 
 @command(
     "add-partitions",
-    "give a topic more partitions",
+    "add partitions to a topic",
     OUTPUT,
     CONNECTION,
     example="quorumlog topic add-partitions orders --partitions 12",
@@ -137,14 +137,14 @@ async def alter(options: Options) -> int:
     type=whole(1, MAX_INT32),
     required=True,
     metavar="N",
-    help="how many the topic has then",
+    help="the new total number of partitions",
 )
-@click.option("--force", is_flag=True, help="also if the topic is compacted or has key guards")
+@click.option("--force", is_flag=True, help="allow it for a topic that is compacted or has key guards")
 async def add_partitions(options: Options) -> int:
-    """Give a topic more partitions.
+    """Add partitions to a topic.
 
-    Records with a key may go to another partition than before, so those of one key are in order only from
-    then on. In a compacted topic the older values of such keys stay: it is refused without --force.
+    A key may then map to a different partition, so its new records are not ordered after its old ones. In a
+    compacted topic the old values of such keys would never be deleted, so this requires --force.
     """
     async with client_of(options) as client:
         topic = await client.add_partitions(options.topic, options.partitions, force=options.force)
@@ -155,7 +155,7 @@ async def add_partitions(options: Options) -> int:
 
 @command(
     "trim",
-    "delete the old records of a topic",
+    "delete the oldest records of a topic",
     OUTPUT,
     CONFIRMATION,
     CONNECTION,
@@ -169,11 +169,11 @@ async def add_partitions(options: Options) -> int:
     "--before",
     required=True,
     metavar="WHERE",
-    help="an offset, -N: all but the last N, or @TIME; as `consume -o`",
+    help="an offset, -N to keep the last N records, or @TIME; see `consume -o`",
 )
 @click.option("--partition", type=whole(0, MAX_INT32), metavar="N", help="only this partition (default: all)")
 def trim(options: Options) -> int:
-    """Delete the old records of a topic. No one can read them any more, at once."""
+    """Delete the oldest records of a topic. They become unreadable at once."""
     from quorumlog.command.shell.offset_range import parse_place
 
     before = parse_place(options.before, "--before")

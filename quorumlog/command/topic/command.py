@@ -181,7 +181,7 @@ def _offsets(topic: Topic) -> str:
 @command("describe", "", OUTPUT, CONSISTENCY, CONNECTION, example="quorumlog topic describe orders -o json")
 @_existing
 async def describe(options: Options) -> int:
-    """Show the partitions of topics, and how much of them is kept."""
+    """Show the partitions and retention of topics."""
     async with client_of(options) as client:
         topics = [
             await client.describe_topic(name, consistency=options.consistency) for name in options.topics
