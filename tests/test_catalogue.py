@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 TOP = Path(__file__).resolve().parents[1]
-# The rows of priority 0 in the list that the table follows: all of them apply.
+# The rows of priority 0.
 MUST = {
     *range(1, 10),
     *(13, 14, 17, 18, 21, 24, 25, 26, 28, 29, 30, 31, 35, 38, 41, 42, 43, 44, 45, 47),
