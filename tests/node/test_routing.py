@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -315,3 +316,17 @@ async def test_a_relay_of_a_node_that_stops_answers_what_it_passed_on_and_ends(p
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await stream.read()
     assert error_info(caught.value).reason == "SHUTTING_DOWN"
+
+
+async def test_a_request_for_another_member_is_forwarded_once(pair: Pair) -> None:
+    leader, follower = pair
+    node_id = leader.engine.node_id
+    follower.engine.peers[node_id] = Mock(client_address=leader.address)
+    describe = service_pb2.DescribeSettingsRequest(node_id=node_id)
+    own = await leader.cluster.DescribeSettings(describe, timeout=TIMEOUT_S)
+    assert (await follower.cluster.DescribeSettings(describe, timeout=TIMEOUT_S)).settings == own.settings
+    read = service_pb2.ReadStateRequest(node_id=node_id, lease_id=1)
+    pieces = [each async for each in follower.cluster.ReadState(read, timeout=TIMEOUT_S)]
+    assert pieces[0].is_leased, "only the leader grants leases"
+    with pytest.raises(grpc.aio.AioRpcError, match="cannot forward"):
+        await follower.cluster.DescribeSettings(describe, timeout=TIMEOUT_S, metadata=STAY)
