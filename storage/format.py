@@ -6,14 +6,14 @@ from the start of the file. Limits and sizes stand here and nowhere else, each w
 
 Directory of a group:
 
-    group-0/lock                 locked while open, and so is group-0 itself
+    group-0/lock                 locked while the log is open, as is group-0 itself
     group-0/manifest             identity, where the log starts
     group-0/log/<base>.log       header page, frames         <base>: raft index of the first entry, 20 digits
     group-0/log/<base>.index     entry -> position
     group-0/log/<base>.view      offset -> batch, for all partitions; once the segment is sealed
-    group-0/log/<base>.state     the state machine as of base - 1
+    group-0/log/<base>.state     snapshot of the state machine as of entry base - 1
     group-0/log/*.tmp            unfinished; removed when the log is opened, or finished (INSTALLING)
-    group-0/archive/<sum>.data   older records of one topic; made when one is compacted
+    group-0/archive/<sum>.data   older records of one topic, written by the cleaner
 
 Frame: header (48 bytes), payload. Frames follow each other without gaps.
 
@@ -30,10 +30,10 @@ Frame: header (48 bytes), payload. Frames follow each other without gaps.
     +---------------+-------+-------+-- - - -
       length u32, kind u16, flags u16, raft index u64, raft term u64, key id u32, crc u32, chain u64
 
-    chain   blake2b-8 over (u64 chain of the entry before, u32 crc, u64 index, u64 term);
-            before entry 1 stands blake2b-8 over (cluster id, u32 group)
+    chain   blake2b-8 over (u64 chain of the previous entry, u32 crc, u64 index, u64 term);
+            the chain before entry 1 is blake2b-8 over (cluster id, u32 group)
 
-<base>.log: a page of 4096 bytes, then frames from position 4096 on. Zeros follow the last frame while the
+<base>.log: a page of 4096 bytes, then frames from position 4096. Zeros follow the last frame while the
 segment is active; a sealed one ends with its last frame.
 
      0        8     10    12      16              32      36      40              48              56
@@ -43,26 +43,26 @@ segment is active; a sealed one ends with its last frame.
     +--------+-----+-----+-------+---------------+-------+-------+---------------+---------------+-- -
      56              64              72      76
     +---------------+---------------+-------+-------+
-    | previous      | previous      |ordinal|masked |   previous base: of the segment before, 0: none
+    | previous      | previous      |ordinal|masked |   previous base: of the previous segment, or 0
     | chain         | base          |       |0..76  |   ordinal: 1 for the log's first segment, +1 for each
     +---------------+---------------+-------+-------+
 
-    at 1024 and at 2048, each in a sector of its own, a synced slot; of the valid ones the newer counts:
+    Two synced slots, at 1024 and 2048, each in its own sector. The newer valid one is used:
 
      0               8               16      20      24
     +---------------+---------------+-------+-------+   all below position is durable; mark 1 (CLOSED):
     | sequence      | position      | mark  |masked |   the log was closed there; 2 (FOLLOWED): another
     +---------------+---------------+-------+-------+   segment follows, and its file is durable;
-                                                        the sum is over (u64 base, bytes 0..20)
+                                                        the crc covers (u64 base, bytes 0..20)
 
-    at 3072, which file this is, so that a copy is known to be one (stamp.py); zeros: not said:
+    At 3072, the file's identity, which reveals a copy (stamp.py), or zeros if it is unknown:
 
      0               8               16      20
     +---------------+---------------+-------+
-    | inode         | born, ns      |masked |   the sum is over (u64 base, bytes 0..16)
+    | inode         | born, ns      |masked |   the crc covers (u64 base, bytes 0..16)
     +---------------+---------------+-------+
 
-    The slots and this are the only parts of the file in which replicas may differ.
+    The slots and the identity are the only parts of the file in which replicas may differ.
 
 <base>.index: header (48 bytes), then a slot of 16 bytes for every entry.
 
@@ -73,14 +73,14 @@ segment is active; a sealed one ends with its last frame.
     +--------+-----+-----+-------+---------------+---------------+-------+-------+-------+-------+
     slot of entry base + n, at 48 + 16 n:  u32 position | u32 frame size | u64 term
 
-    Believed only if it is sealed (count is right, sums match, chain is what the next segment's header says).
+    It is used only if it is sealed: the count and crcs are right, and the chain matches the next segment.
 
 <base>.view: header (72 bytes), directory, then each partition's tables.
 
      0        8     10    12      16              24              32
     +--------+-----+-----+-------+---------------+---------------+-- -
     | magic  | ver |flags| 72    | base          | next base     |   flags 1: the next segment begins without
-    | QLOGVIE|  1  |     |       |               |               |            a state; 2: see archive
+    | QLOGVIE|  1  |     |       |               |               |            a snapshot; 2: see archive
     +--------+-----+-----+-------+---------------+---------------+-- -
      32              40              48              56      60      64      68      72
     +---------------+---------------+---------------+-------+-------+-------+-------+
@@ -94,7 +94,7 @@ segment is active; a sealed one ends with its last frame.
     | topic id      | parti-| rows  | first offset  | next offset   | position of   | crc of| bytes |
     |               | tion  |       |               |               | the tables    | tables|       |
     +---------------+-------+-------+---------------+---------------+---------------+-------+-------+
-      bytes of the partition's bodies in this segment; 0: not said, or none
+      bytes: total size of the partition's bodies in this segment; 0 if unknown or empty
     tables: rows of 80 bytes, then for every offset from first to next - 1 the number of its row (u32)
 
     row:
@@ -107,12 +107,11 @@ segment is active; a sealed one ends with its last frame.
     | position | body size | body crc | count | span | producer epoch | sequence |encod|codec| flags|
     +----------+-----------+----------+-------+------+----------------+----------+-----+-----+------+
       raft index  of the entry that holds the body
-      flags       1 the body states offsets, since records were taken out (only in an archive);
+      flags       1 the body lists its offsets, because records were removed (only in an archive);
                   8 the body is encrypted: key id u32, nonce 12 B, AES-256-GCM of body and crc, tag 16 B;
-                  given out, and not written yet: 2 of a transaction, 4 control (both for another protocol's
-                  transactions)
+                  reserved for another protocol's transactions, and never written: 2 transactional, 4 control
 
-<base>.state: header (40 bytes), then the state, whose bytes only the state machine reads.
+<base>.state: header (40 bytes), then the snapshot, which is opaque to storage.
 
      0        8     10    12      16              24              32      36      40
     +--------+-----+-----+-------+---------------+---------------+-------+-------+
@@ -120,28 +119,28 @@ segment is active; a sealed one ends with its last frame.
     | QLOGSTA|  1  |     |       |               |               | state | 0..36 |
     +--------+-----+-----+-------+---------------+---------------+-------+-------+
 
-archive/<sum>.data: header (36 bytes), bodies, their view, footer. Older records of one topic, which are no
-longer read from the log; <sum>: blake2b-8 over the whole file, as a number of 20 digits.
+archive/<sum>.data: header (36 bytes), bodies, their view, footer. It holds older records of one topic, which
+are no longer read from the log. <sum> is the blake2b-8 of the whole file, as a number of 20 digits.
 
      0        8     10    12      16              24              32      36
     +--------+-----+-----+-------+---------------+---------------+-------+
     | magic  | ver | 0   | 36    | topic id      | replaces      |masked |
     | QLOGARC|  1  |     |       |               |               |0..32  |
     +--------+-----+-----+-------+---------------+---------------+-------+
-      replaces  raft index of the entry that names the files which this one is to replace; 0: there are none
+      replaces  raft index of the entry that names the files which this one replaces; 0 if none
 
-    then a view as above, with flag 2: offsets may be missing. So it has no numbers of rows, and a row is
-    found by bisection. Its positions are those in this file. Partitions of which nothing is here are listed,
-    too: they begin and end at the offset that the files before this one reach.
+    The view after the bodies has flag 2, which means that offsets may be missing. It has no table of row
+    numbers, so rows are found by binary search. Its positions refer to this file. A partition without records
+    here is also listed, with both offsets set to its end in the preceding files.
 
-    last, 12 bytes: u64 position of the view | u32 masked crc of it
+    footer, 12 bytes: u64 position of the view | u32 masked crc of it
 
-manifest (92 bytes): where the log starts, and the entry before that; whose directory it is.
+manifest (92 bytes): the start of the log, the entry before it, and the directory's identity.
 
      0        8     10    12      16              32      36      40
     +--------+-----+-----+-------+---------------+-------+-------+-- -
-    | magic  | ver |flags| 92    | cluster id    | group |ordinal|   flags 1: INSTALLING, all that is here
-    | QLOGMAN|  2  |     |       |               |       |       |   gives way to a new beginning
+    | magic  | ver |flags| 92    | cluster id    | group |ordinal|   flags 1: INSTALLING, a snapshot
+    | QLOGMAN|  2  |     |       |               |       |       |   is replacing the log
     +--------+-----+-----+-------+---------------+-------+-------+-- -
      40              48              56              64              72              88      92
     +---------------+---------------+---------------+---------------+---------------+-------+
@@ -149,9 +148,9 @@ manifest (92 bytes): where the log starts, and the entry before that; whose dire
     |               |               |               |               |               | 0..88 |
     +---------------+---------------+---------------+---------------+---------------+-------+
       data first    0: reserved
-      directory id  of the node's directory, as in node-id and in term; zeros: not said
+      directory id  of the node's directory, as in node-id and term; zeros if unknown
 
-    Version 1 has 68 bytes: it ends with the previous chain and the sum.
+    Version 1 has 68 bytes: it ends with the previous chain and the masked crc.
 """
 
 from __future__ import annotations
