@@ -1,4 +1,4 @@
-"""Function calls for each acknowledged write: a cost in CPU that does not depend on the machine."""
+"""Function calls for each acknowledged write: a measure of CPU cost that varies less than times do."""
 
 from __future__ import annotations
 

@@ -108,7 +108,7 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class TlsConfig:
-    """PEM files for mutual TLS on both ports."""
+    """PEM files for TLS on all ports."""
 
     certificate: Path
     key: Path
