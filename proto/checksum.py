@@ -6,6 +6,7 @@ processor computes it: 64 KiB take 3 us. It guards against accidents, not agains
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from hashlib import blake2b
 from typing import TypeAlias
 
@@ -16,6 +17,9 @@ Buffer: TypeAlias = bytes | bytearray | memoryview
 
 _MASK_DELTA = 0xA282EAD8  # LevelDB's constant; any odd-looking number would do
 _LOW_32_BITS = 0xFFFFFFFF
+
+# `crc32c` without its overhead, for short inputs on the path of every write.
+crc32c_of_bytes: Callable[[bytes], int] = google_crc32c.value
 
 
 def crc32c(data: Buffer, crc: int = 0) -> int:

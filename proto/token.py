@@ -46,8 +46,10 @@ class Token(bytes):
     @classmethod
     def of(cls, birth_id: bytes, indexes: Mapping[int, int]) -> Self:
         """Return the token for a raft index in each Raft group of the cluster with this birth id."""
-        pairs = [varint(group) + varint(index) for group, index in sorted(indexes.items())]
-        return cls(b"".join((_HEAD, birth_id or _UNKNOWN, *pairs)))
+        token = _HEAD + (birth_id or _UNKNOWN)
+        for group in sorted(indexes):
+            token += varint(group) + varint(indexes[group])
+        return cls(token)
 
     @classmethod
     def of_index(cls, raft_index: int) -> Self:

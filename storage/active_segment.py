@@ -42,7 +42,7 @@ class ActiveSegment(Segment):
 
     def check(self, frames: Sequence[Frame]) -> None:
         """Assert that `frames` continue the log: the caller has made or checked them."""
-        index, term, chain = self.last_index + 1, self.last_term, self.last_chain
+        index, term, chain = self.index.base + self.index.count, self.last_term, self.last_chain
         for frame in frames:
             try:
                 check_link(frame, 0, index, chain, term)

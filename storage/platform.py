@@ -38,6 +38,9 @@ class Platform(Protocol):
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], position: int) -> int:
         """Write buffers one after another; return how many bytes were taken."""
 
+    def is_linked(self, descriptor: int) -> bool:
+        """Return whether the file still has a name."""
+
 
 class Linux:
     """The kernel's own calls."""
@@ -61,6 +64,15 @@ class Linux:
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], position: int) -> int:
         """See Platform."""
         return os.pwritev(descriptor, buffers, position)
+
+    def is_linked(self, descriptor: int) -> bool:
+        """Avoid fstat: from Linux 6.13 on, it makes the next write dirty the inode, which slows its sync."""
+        try:
+            if not os.readlink(b"/proc/self/fd/%d" % descriptor).endswith(b" (deleted)"):
+                return True
+        except OSError:  # there is no /proc
+            pass
+        return os.fstat(descriptor).st_nlink > 0
 
 
 class PlainPosix:
@@ -102,6 +114,10 @@ class PlainPosix:
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], position: int) -> int:
         """Join the buffers: one write more costs more than a copy."""
         return os.pwrite(descriptor, b"".join(buffers), position)
+
+    def is_linked(self, descriptor: int) -> bool:
+        """See Platform."""
+        return os.fstat(descriptor).st_nlink > 0
 
 
 def has_linux_calls() -> bool:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import Any, Final, TypeAlias
 
 from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import FeatureLevel, UnknownEntry
@@ -22,13 +22,9 @@ from quorumlog.node.machine.result import NO_OFFSET, Appended, CommandResult, Op
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 
-
-class _Step(NamedTuple):
-    """An operation of a command."""
-
-    handler: Handler[Any, Any]
-    operation: Any  # its message
-    body: int  # position of its body in the segment's file
+# An operation of a command: its handler, its message, and the position of its body in the segment's file.
+_Step: TypeAlias = tuple[Handler[Any, Any], Any, int]
+_TRANSACTION: Final = Place.TRANSACTION
 
 
 class Commands:
@@ -62,11 +58,25 @@ class Commands:
 
     def perform(self, command: entry_pb2.Command, context: Context) -> CommandResult:
         """Check the operations and apply them all, or return why none is."""
-        steps = self._steps(command, context)
-        if len(steps) > 1 or (steps and steps[0].handler.place is Place.TRANSACTION):
-            first = _first_results(steps, context)
-            if first is not None:
-                return first
+        operations = command.operations
+        if len(operations) == 1:  # nearly all commands: the same as below, without the lists
+            handler, operation, body = step = self._step(operations[0], context)
+            if handler.place is not _TRANSACTION:
+                context.staged = {}
+                finding = handler.check(operation, context)
+                if isinstance(finding, Refused):
+                    return finding
+                context.body = body
+                result = handler.apply(operation, finding, context)
+                for end_command in self._end_command:
+                    end_command()
+                return (result,)
+            steps = [step]
+        else:
+            steps = [self._step(operation, context) for operation in operations]
+            _check_places(steps, context)
+        if steps and (first := _first_results(steps, context)) is not None:
+            return first
         findings = _check(steps, context)
         if isinstance(findings, Refused):
             return findings
@@ -78,36 +88,30 @@ class Commands:
             end_command()
         return tuple(results)
 
-    def _steps(self, command: entry_pb2.Command, context: Context) -> list[_Step]:
-        """Look up the handlers. Every body takes its place here, whether the command is refused or not."""
-        steps: list[_Step] = []
-        for operation in command.operations:
-            name = operation.WhichOneof("operation")
-            handler = self._handlers.get(name)
-            if handler is None or handler.level > self._level.newest:
-                problem = "an operation that this build does not know"
-                raise UnknownEntry(f"entry {context.raft_index}: {problem}")
-            message = getattr(operation, name)
-            steps.append(_Step(handler, message, context.next_body))
-            context.next_body += handler.body_size(message)
-        if len(steps) > 1:
-            _check_places(steps, context)
-        return steps
+    def _step(self, operation: entry_pb2.Operation, context: Context) -> _Step:
+        """Look up the handler. Every body takes its place here, whether the command is refused or not."""
+        name = operation.WhichOneof("operation")
+        handler = self._handlers.get(name)
+        if handler is None or handler.level > self._level.newest:
+            raise UnknownEntry(f"entry {context.raft_index}: an operation that this build does not know")
+        message, body = getattr(operation, name), context.next_body
+        context.next_body += handler.body_size(message)
+        return handler, message, body
 
 
 def _check_places(steps: Sequence[_Step], context: Context) -> None:
     """Raise UnknownEntry if these cannot be in one command: the proposer of this build makes none such."""
-    places = [step.handler.place for step in steps]
+    places = [handler.place for handler, _, _ in steps]
     if Place.ALONE in places or places != sorted(places) or places.count(Place.TRANSACTION) > 1:
-        names = ", ".join(type(step.operation).__name__ for step in steps[:10])
+        names = ", ".join(type(operation).__name__ for _, operation, _ in steps[:10])
         raise UnknownEntry(f"entry {context.raft_index}: operations that cannot be in one command: {names}")
 
 
 def _first_results(steps: Sequence[_Step], context: Context) -> CommandResult | None:
     """Return the first results of a repeat, why the transaction is refused, or None for a new command."""
-    results: list[Any] = [step.handler.first_result(step.operation, context) for step in steps]
-    for number, step in enumerate(steps):
-        if step.handler.place is Place.TRANSACTION:
+    results: list[Any] = [handler.first_result(operation, context) for handler, operation, _ in steps]
+    for number, (handler, _, _) in enumerate(steps):
+        if handler.place is _TRANSACTION:
             first = results[number]
             if isinstance(first, Refused):
                 return replace(first, operation=number)
@@ -115,7 +119,7 @@ def _first_results(steps: Sequence[_Step], context: Context) -> CommandResult | 
                 return None
             lost = Appended(NO_OFFSET, first.time_ms, first.raft_index, duplicate=True)  # with its topic
             return tuple([lost if result is None else result for result in results])
-    has_appends = steps[-1].handler.place is Place.CHANGE
+    has_appends = steps[-1][0].place is Place.CHANGE
     return tuple(results) if has_appends and None not in results else None
 
 

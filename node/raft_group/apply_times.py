@@ -49,7 +49,12 @@ class ApplyTimes:
             for each in runs:
                 each.offset_ms_min = -math.inf if each.time_ms > time_ms else each.offset_ms_min
         if runs and runs[-1].offset_ms_max - SPREAD_MS <= offset_ms <= runs[-1].offset_ms_min + SPREAD_MS:
-            _merge(runs[-1], _Run(raft_index, time_ms, now_ms, offset_ms, offset_ms))
+            run = runs[-1]
+            run.raft_index, run.time_ms, run.applied_ms = raft_index, time_ms, now_ms
+            if offset_ms < run.offset_ms_min:
+                run.offset_ms_min = offset_ms
+            elif offset_ms > run.offset_ms_max:
+                run.offset_ms_max = offset_ms
             return
         runs.append(_Run(raft_index, time_ms, now_ms, offset_ms, offset_ms))
         if len(runs) > MAX_RUNS:
