@@ -19,13 +19,14 @@ How the parts fit
                            +-- Upkeep     seal, check, repair and drop files; the peers' confirmations
                            |
                          Site             shared by every part:
-                           +-- Engine     pysyncobj, tamed: roles, terms, votes, commit index
+                           +-- Engine     pysyncobj, tamed: roles, terms, votes, check-quorum
                            +-- Journal    the log as the engine sees it; HardState: term and vote on disk
                            +-- Peers, Members, Durability, Alarms, Host ...
 
     consensus.py   the asyncio shell: loop, timer, threads, sockets; shell/ has its pieces
     replica.py     puts the parts together: `tick`, `receive` and the workers' callbacks, on one thread
     schedule.py    when a tick is due, and which parts it looks at
+    steady.py      the common case of one small command, without a tick: read it first
     inbox.py       the table of messages; roster.py, handshake.py: work of several parts
     upkeep/        work beside replication, most of it in the thread that seals
     replication/   how entries, votes and snapshots go from node to node; decisions without I/O
@@ -46,7 +47,7 @@ The life of an entry
     admit      the follower checks the frames, cuts a conflicting tail, and writes the new entries
     claim      it replies with its last durable entry, and again when its own sync has finished
     count      Leader counts a claim only as far as the entries are durable here, too
-    commit     the engine moves the commit index over the entries that a majority holds, in this term
+    commit     Leader moves the commit index over the entries that a majority holds, in this term
     apply      Applier gives the entry to the state machine; the callers get their results. Peers hear of the
                commit index with the next message
 

@@ -35,6 +35,8 @@ class Rule(NamedTuple):
     needs_state: bool = True  # a node that has lost its states drops it
     wakes: bool = True  # afterwards the next tick looks at every part
     hastens: bool = True  # it may bring the next deadline forward, without a tick
+    # Tried before `handle`, for a message of this node's term. True: it took the message; see steady.py.
+    at_once: Callable[[str, int, PeerMessage, Buffer | None], bool] | None = None
 
 
 # Any other message speaks of its term alone.
@@ -72,6 +74,9 @@ class Inbox:
             return False
         if rule.is_regular:
             self._patience.heard(peer_id, self._clock())
+        at_once = rule.at_once
+        if at_once and message.term == self._engine.term and at_once(peer_id, session, message, attachment):
+            return False
         if rule.term is not TermRule.ANY and not self._is_of_this_term(peer_id, message, rule):
             return True
         rule.handle(peer_id, session, message, attachment)

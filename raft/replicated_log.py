@@ -12,6 +12,7 @@ from typing import Protocol
 from quorumlog.proto.entry_pb2 import Member
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.base.status import PeerState, RaftCounters, RaftStatus, Role
+from quorumlog.raft.replication.proposal_set import Outcome
 from quorumlog.storage.log import Log
 
 
@@ -43,6 +44,12 @@ class ReplicatedLog(Protocol):
 
     def begin(self, proposal: Proposal, timeout_s: float) -> asyncio.Future[Committed]:
         """As `propose`, in the order of the calls; raises at once if the failure is known at once."""
+
+    def submit(self, proposal: Proposal, timeout_s: float, resolve: Callable[[Outcome], None]) -> None:
+        """As `begin`, but call `resolve` in the loop turn that decides the outcome. It must not raise."""
+
+    def catch_up(self) -> None:
+        """Apply the committed entries that a follower has put off. Call it before a read."""
 
     def has_room(self, owner: str, size: int) -> bool:
         """Would a proposal of this owner and size be taken now? False: it would be refused as Busy."""

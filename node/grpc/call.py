@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Final, TypeAlias, cast
 
 import grpc
@@ -122,6 +123,13 @@ class GrpcCall:
     async def accept(self) -> None:
         """See StreamCall."""
         await self.context.send_initial_metadata(ACCEPTED)
+
+    def offer_to(self, take: Callable[[bytes], bool]) -> None:
+        """See StreamCall: gRPC only hands requests to a coroutine."""
+
+    def try_write(self, message: bytes) -> bool:
+        """See StreamCall: gRPC only takes responses from a coroutine."""
+        return False
 
     async def read(self) -> bytes | None:
         """See StreamCall."""

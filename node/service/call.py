@@ -150,6 +150,12 @@ class StreamCall(Call, Protocol):
     async def write(self, message: bytes) -> None:
         """Send a response; return when there is room for another. Raises Refusal (SLOW_READER)."""
 
+    def offer_to(self, take: Callable[[bytes], bool]) -> None:
+        """While `read` waits, offer each request to `take` first; True: it took it. A transport may not."""
+
+    def try_write(self, message: bytes) -> bool:
+        """Send a response if that needs no wait and raises nothing. False: use `write`."""
+
 
 # Takes the request (empty if requests are streamed) and a Call; for a stream, a StreamCall and returns None.
 Handler: TypeAlias = Callable[[bytes, Any], Awaitable[bytes | None]]

@@ -66,6 +66,7 @@ class CallRunner:
         if method.is_stream:
             self.calls.open_streams[method.short_name] += 1
         try:
+            self._consensus.catch_up()
             call.admit(method, request)
             if method.is_throttled and self._machine.quotas:
                 await self._throttle.allow(call.owner, ASKING, 1)

@@ -42,62 +42,55 @@ class EntryTimes:
     queued_s: float = 0.0  # its first command came
 
 
-_MAJORITY: Final = ""  # in place of a node's id
 UNTIMED: Final = EntryTimes()  # of what no stage was noted of
 
 
 class Stages:
-    """See the module. A new leadership starts over.
-
-    Entries are applied in order: with each, all that was said of earlier ones is forgotten.
-    """
+    """See the module. A new leadership starts over."""
 
     def __init__(self, clock: Callable[[], float], node_id: str) -> None:
         """`node_id`: this node's."""
         self.histograms = {stage: Histogram() for stage in Stage}
         self._clock = clock
         self._node_id = node_id
-        self._appended: dict[int, tuple[float, float]] = {}  # by raft index: when it was queued, and appended
-        self._said: list[tuple[str, int, float]] = []  # who has the entries up to which index, and since when
-        self._held: dict[str, int] = {}  # the newest of these, by node
+        self._in_order = tuple(self.histograms.values())
+        self._appended: dict[int, EntryTimes] = {}  # by raft index, ascending, until they are applied
 
     def start_over(self) -> None:
         """A leadership begins, or ends."""
         self._appended.clear()
-        self._said.clear()
-        self._held.clear()
 
-    def appended(self, index: int, queued_s: float) -> None:
-        """An entry is about to be in the log; its first command came at `queued_s`."""
-        self._appended[index] = queued_s, self._clock()
+    def appended(self, index: int, queued_s: float, now: float) -> None:
+        """An entry was appended from `now` on; its first command came at `queued_s`."""
+        self._appended[index] = EntryTimes(now, {}, 0.0, 0.0, queued_s)
 
-    def held(self, node_id: str, index: int) -> None:
+    def held(self, node_id: str, index: int, now: float) -> None:
         """A node has the entries up to `index`."""
-        if self._appended and index > self._held.get(node_id, 0):  # it may say so again and again
-            self._held[node_id] = index
-            self._said.append((node_id, index, self._clock()))
+        for each, times in self._appended.items():
+            if each > index:
+                break
+            times.held_s.setdefault(node_id, now)
 
     def committed(self, index: int) -> None:
         """The entries up to `index` are committed."""
-        self.held(_MAJORITY, index)
+        for each, times in self._appended.items():
+            if each > index:
+                break
+            times.committed_s = times.committed_s or self._clock()
 
     def applied(self, index: int) -> EntryTimes:
         """An entry was applied, or lost its place: return its times."""
-        held: dict[str, float] = {}
-        for node_id, last, since_s in self._said:
-            if last >= index:
-                held.setdefault(node_id, since_s)
-        self._said = [said for said in self._said if said[1] > index]
-        queued_s, appended_s = self._appended.pop(index, (0.0, 0.0))
-        return EntryTimes(appended_s, held, held.pop(_MAJORITY, 0.0), self._clock(), queued_s)
+        times = self._appended.pop(index, None) or EntryTimes()
+        times.applied_s = self._clock()
+        return times
 
     def measure(self, times: EntryTimes) -> None:
         """Count the stages of an entry that was applied."""
-        if not (times.appended_s and times.committed_s):
-            return
-        synced_s = min(times.held_s.get(self._node_id, times.appended_s), times.committed_s)
-        ends_s = times.appended_s, synced_s, times.committed_s, times.applied_s
-        began_s = times.queued_s
-        for stage, end_s in zip(Stage, ends_s, strict=True):
-            self.histograms[stage].add(end_s - began_s)
-            began_s = end_s
+        appended_s, committed_s = times.appended_s, times.committed_s
+        if appended_s and committed_s:
+            synced_s = min(times.held_s.get(self._node_id, appended_s), committed_s)
+            queue, sync, replicate, apply = self._in_order
+            queue.add(appended_s - times.queued_s)
+            sync.add(synced_s - appended_s)
+            replicate.add(committed_s - synced_s)
+            apply.add(times.applied_s - committed_s)

@@ -29,11 +29,12 @@ class Durability:
             return self.told_policy
         return self._machine.sync_policy if self._engine.has_taken_over else entry_pb2.SYNC_ALWAYS
 
-    @property
-    def countable_index(self) -> int:
-        """The last entry whose copy here this node may count: the last durable one; under a weaker policy the
-        last one.
-        """
-        if self.policy == entry_pb2.SYNC_ALWAYS:
-            return self._log.durable_index
-        return self._log.last_index
+    def countable(self, index: int) -> int:
+        """Return how far this node's copy of the entries up to `index` counts: under `always`, if durable."""
+        durable_index = self._log.durable_index
+        return index if index <= durable_index or self.policy != entry_pb2.SYNC_ALWAYS else durable_index
+
+    def check(self, index: int) -> None:
+        """Assert that an entry may be acknowledged or committed: under `always`, only once it is durable."""
+        if index > self._log.durable_index:
+            assert self.policy != entry_pb2.SYNC_ALWAYS, f"entry {index} counts before it is durable here"

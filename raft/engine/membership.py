@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Final
 
 from quorumlog.proto.entry_pb2 import Member, Membership
@@ -26,7 +27,7 @@ from quorumlog.raft.base.peer_identity import PeerIdentity
 MEMBERS_MAX: Final = 32  # learners included; far more than is useful
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Configuration:
     """The members as of one entry."""
 
@@ -34,7 +35,7 @@ class Configuration:
     members: Mapping[str, Member]  # by node id, ascending
     next_number: int = 1  # of the next member that is added: no number is used twice
 
-    @property
+    @cached_property
     def voters(self) -> frozenset[str]:
         """The members whose majority decides."""
         return frozenset(name for name, member in self.members.items() if not member.learner)

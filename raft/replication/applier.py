@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Final
 
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.engine.engine import DISCARDED, SUCCESS
 from quorumlog.raft.replication.leader import Leader
 from quorumlog.raft.site import Site
 from quorumlog.storage import format as layout
@@ -38,7 +37,6 @@ class Applier:
         self._journal = site.journal
         self._machine = site.machine
         self._states = site.states
-        self._stages = site.stages
         self._clock = site.host.clock
         self._wake = site.host.wake
         self._leader = leader
@@ -63,13 +61,12 @@ class Applier:
     def apply(self) -> bool:
         """Apply committed entries, within the bounds of a tick. True: there were some."""
         applied = commands = 0
-        if self.is_behind:
-            self._stages.committed(self._engine.commit_index)
-        while self.is_behind:
+        engine = self._engine
+        while (index := engine.applied_index + 1) <= engine.commit_index:
             if applied >= ENTRIES_PER_TICK_MAX or commands >= COMMANDS_PER_TICK_MAX:
                 self._wake()
                 break
-            count = self._apply(self._engine.applied_index + 1)
+            count = self._apply(index)
             if count is None:
                 break
             commands += count
@@ -94,21 +91,19 @@ class Applier:
                 return None  # its file is fenced, and a peer has it: the repair wakes us
             fail(error)
         self.waits_for_repair = False
-        if frame.starts_segment and index != self._states.base:
+        if frame.flags & layout.STARTS_SEGMENT and index != self._states.base:
             sealable = self._machine.begin_segment(index)
             if sealable is not None:
                 self._seal(sealable)
         results = self._machine.apply(frame)
-        self._engine.advance_applied(index)
+        waiting = self._engine.advance_applied(index)
         if index >= self._replays_through and self._machine.time_ms:
             self._replays_through = math.inf
             self.on_replayed(self._machine.time_ms)
-        self._leader.policy_applied(index, self._machine.sync_policy)
+        if self._engine.leads:
+            self._leader.policy_applied(index, self._machine.sync_policy)
         if frame.kind == layout.KIND_MEMBERSHIP:
             self._configured(index)
-        for term, callback in self._engine.take_waiting(index):
-            if term == frame.term:
-                callback(results, SUCCESS)
-            else:
-                callback(None, DISCARDED)
+        for term, landed in waiting:
+            landed(results if term == frame.term else None)
         return len(results)

@@ -10,17 +10,20 @@ from __future__ import annotations
 
 import logging
 from dataclasses import dataclass
+from typing import Final
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, PeerMessage
 from quorumlog.raft.engine.journal import total_size
-from quorumlog.raft.replication.admission import Admitted, Refused, admit, term_or_none
+from quorumlog.raft.replication.admission import Refused, admit, term_or_none
 from quorumlog.raft.site import Site
 from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.frame import BadFrame, Frame, check_link, iterate_frames
 
 logger = logging.getLogger(__name__)
+
+_MATCHED: Final = AppendReply.MATCHED
 
 
 @dataclass(slots=True)
@@ -49,19 +52,21 @@ class Follower:
         self._hard_state = site.hard_state
         self._durability = site.durability
         self._alarms = site.alarms
+        self._message = PeerMessage()  # reused: building one costs more than filling it in
+        self._answer_part = self._message.append_reply
         self._said_awaited = False  # in the newest reply
-        self._claim: Claim | None = None
+        self.claim: Claim | None = None
 
     def forget_claim(self) -> None:
         """This node leads now, or has another log: it claims nothing."""
-        self._claim = None
+        self.claim = None
         self._durability.told_policy = entry_pb2.SYNC_ALWAYS
 
     def on_append(
         self, peer_id: str, session: int, term: int, message: AppendEntries, attachment: Buffer | None
     ) -> None:
         """Take an append of a term that is not older than ours. Raises BadFrame."""
-        frames = _frames_of(message, attachment)
+        frames = frames_of(message.previous_index, message.count, attachment)
         self._durability.told_policy = message.sync_policy
         self.told_commit_index = max(self.told_commit_index, message.commit_index)
         verdict = admit(
@@ -85,17 +90,25 @@ class Follower:
             self.hear_leader(peer_id, term)
             self._reply(peer_id, AppendReply.NO_SPACE, 0, message.round)
             return
+        self.hear_leader(peer_id, term)  # its term is saved before any of its entries is written
         try:
-            self._take(peer_id, term, verdict)
+            if verdict.frames:
+                self._journal.append(verdict.frames)
         except NoSpace as error:  # the disk has less room than it said: nothing was taken
             self._alarms.disk_full(error)
-            self.hear_leader(peer_id, term)
             self._reply(peer_id, AppendReply.NO_SPACE, 0, message.round)
             return
+        self._engine.commit_to(verdict.commit_index)
         claim = self._claim_for(peer_id, session, term)
         claim.index = max(claim.index, verdict.verified_index)
         if message.round or self._has_news(claim):
             self._answer(claim, message.round)
+
+    def commit(self, leader_commit: int, verified_index: int) -> None:
+        """Follow the leader's commit index, as far as this log is known to be the leader's."""
+        if leader_commit > self.told_commit_index:
+            self.told_commit_index = leader_commit
+        self._engine.commit_to(min(leader_commit, verified_index))
 
     def on_append_amid_install(self, peer_id: str, term: int, message: AppendEntries) -> None:
         """Hear the leader while the log is being replaced; take nothing."""
@@ -122,82 +135,68 @@ class Follower:
 
     def on_durable(self) -> None:
         """A sync has finished: send the claim that waited, if its leader still leads by that session."""
-        claim = self._claim
-        if claim is not None and self._is_current(claim) and self._has_news(claim):
+        claim = self.claim
+        if claim is not None and self.is_current(claim) and self._has_news(claim):
             self._answer(claim, 0)
 
     def await_commit(self) -> None:
         """A caller has begun to wait here: tell the leader now, and not with the next reply."""
-        claim = self._claim
-        if claim is not None and self._is_current(claim) and not self._said_awaited:
+        claim = self.claim
+        if claim is not None and self.is_current(claim) and not self._said_awaited:
             self._answer(claim, 0)
 
-    def _is_current(self, claim: Claim) -> bool:
+    def is_current(self, claim: Claim) -> bool:
         return claim.term == self._engine.term and self._sessions.get(claim.leader_id) == claim.session
 
     def _has_news(self, claim: Claim) -> bool:
-        return min(claim.index, self._durability.countable_index) > claim.answered
+        return self._durability.countable(claim.index) > claim.answered
 
     def _claim_for(self, peer_id: str, session: int, term: int) -> Claim:
-        claim = self._claim
+        claim = self.claim
         if claim is None or (claim.leader_id, claim.session, claim.term) != (peer_id, session, term):
-            claim = self._claim = Claim(peer_id, session, term)
+            claim = self.claim = Claim(peer_id, session, term)
         return claim
 
     def hear_leader(self, peer_id: str, term: int) -> None:
         """Give the engine a heartbeat: who leads, in which term; no entries, and nothing to commit."""
         self._engine.deliver(peer_id, {"type": "append_entries", "term": term, "commit_index": 0})
 
-    def _take(self, peer_id: str, term: int, verdict: Admitted) -> None:
-        if term > self._engine.term:  # saved before any entry of it is written
-            self.hear_leader(peer_id, term)
-        self._journal.write(verdict.frames)
-        self._engine.deliver(
-            peer_id,
-            {
-                "type": "append_entries",
-                "term": term,
-                "commit_index": verdict.commit_index,
-                "prevLogIdx": verdict.previous_index,
-                "prevLogTerm": verdict.previous_term,
-                "entries": [(frame, frame.index, frame.term) for frame in verdict.frames],
-            },
-        )
-        assert self._journal.last_index == self._journal.log.last_index, "written, and not taken"
-
     def _answer(self, claim: Claim, round_number: int) -> None:
-        claim.answered = max(claim.answered, min(claim.index, self._durability.countable_index))
-        entry_term = term_or_none(self._journal, claim.answered) or 0
-        self._reply(claim.leader_id, AppendReply.MATCHED, claim.answered, round_number, entry_term)
+        index = max(claim.answered, self._durability.countable(claim.index))
+        self.acknowledge(claim, index, term_or_none(self._journal, index) or 0, round_number)
+
+    def acknowledge(self, claim: Claim, index: int, entry_term: int, round_number: int = 0) -> bool:
+        """Claim the entries up to `index`. True: the reply says that readers wait here."""
+        if index > claim.answered:
+            assert index <= claim.index, f"entry {index} is not known to be the leader's"
+            self._durability.check(index)
+            claim.answered = index
+        self._reply(claim.leader_id, _MATCHED, index, round_number, entry_term)
+        return self._said_awaited
 
     def _reply(
         self, peer_id: str, outcome: AppendReply.Outcome, index: int, round_number: int, entry_term: int = 0
     ) -> None:
-        self._said_awaited = self._is_awaited()
-        reply = AppendReply(
-            outcome=outcome,
-            index=index,
-            round=round_number,
-            voter=self._hard_state.voter,
-            entry_term=entry_term,
-            awaited=self._said_awaited,
-            synced_index=self._journal.durable_index,
-            clock_ms=self._wall_clock_ms(),
-            lacks_files=self._site.lacks_files or self._site.lacks_archive_files,
-        )
-        self._network.send(peer_id, PeerMessage(term=self._engine.term, append_reply=reply))
+        reply, site = self._answer_part, self._site
+        reply.outcome, reply.index, reply.round, reply.entry_term = outcome, index, round_number, entry_term
+        reply.voter, reply.synced_index = self._hard_state.voter, site.log.durable_index
+        reply.awaited = self._said_awaited = self._is_awaited()
+        reply.clock_ms = self._wall_clock_ms()
+        reply.lacks_files = site.lacks_files or site.lacks_archive_files
+        self._message.term = self._engine.term
+        self._network.send(peer_id, self._message)
 
 
-def _frames_of(message: AppendEntries, attachment: Buffer | None) -> list[Frame]:
+def frames_of(previous_index: int, count: int, attachment: Buffer | None) -> list[Frame]:
     """The frames of a message, each verified and linked to the one before it in the message. Raises BadFrame.
 
     The log asserts the link of the first one when it appends it.
     """
     frames: list[Frame] = []
-    for frame in iterate_frames(attachment or b"", message.previous_index + 1):
+    for frame in iterate_frames(attachment or b"", previous_index + 1):
         if frames:
             check_link(frame, 0, frame.index, frames[-1].chain, frames[-1].term)
         frames.append(frame)
-    if len(frames) != message.count:
-        raise BadFrame(0, "frames", message.count, len(frames))
+    if len(frames) != count:
+        raise BadFrame(0, "frames", count, len(frames))
     return frames

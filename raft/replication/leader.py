@@ -1,7 +1,7 @@
 """Leader: what to send to each peer and when, and which of the replies count towards a commit.
 
-A peer's MATCHED counts only for entries that are durable here too. So every majority that the engine counts
-holds its entries on disk, this node's copy included, and the engine may go on counting itself for everything.
+A peer's MATCHED counts only for entries that are durable here too. So every majority holds its entries on
+disk, this node's copy included.
 """
 
 from __future__ import annotations
@@ -14,12 +14,13 @@ from typing import Final
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.invariants import checked
-from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, PeerMessage, SnapshotReply
+from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage, SnapshotReply
 from quorumlog.raft.replication.admission import term_or_none
 from quorumlog.raft.replication.progress import BATCH_BYTES_MAX, Progress, State
 from quorumlog.raft.replication.snapshot_sender import SnapshotSender
 from quorumlog.raft.site import Site
 from quorumlog.storage.errors import Damaged
+from quorumlog.storage.frame import Frame
 
 logger = logging.getLogger(__name__)
 
@@ -28,6 +29,10 @@ logger = logging.getLogger(__name__)
 # same time; else a little later, since an entry may come.
 LAZY_PUSH_S: Final = 0.01
 LONE_S: Final = 0.9  # how much later a leader without peers does the work that goes with a heartbeat
+
+# Looking up a member of an enum is slow in Python 3.11.
+_MATCHED: Final = AppendReply.MATCHED
+_REPLICATE: Final = State.REPLICATE
 
 
 @checked
@@ -63,6 +68,8 @@ class Leader:
             None  # later entries are committed under `always`; None: they are not
         )
         self._strict_commit = 0  # the last entry committed on the disks of a majority
+        self._message = PeerMessage()  # reused: building one costs more than filling it in
+        self._request = self._message.append_entries
         self._round = 0
         self._must_answer = False
         self._is_heartbeat = False
@@ -207,42 +214,42 @@ class Leader:
 
     # Replies ---------------------------------------------------------------------------------
 
-    def on_reply(self, peer_id: str, reply: AppendReply) -> None:
-        """Take a reply of this term."""
+    def on_reply(self, peer_id: str, reply: AppendReply) -> bool:
+        """Take a reply of this term. True: there is something to send to that peer now."""
         progress = self.progress.get(peer_id)
         if progress is None:
-            return
-        progress.round_seen = max(progress.round_seen, reply.round)
-        progress.heard_at = self._clock()
+            return True
+        if (number := reply.round) > progress.round_seen:
+            progress.round_seen = number
+        now = progress.heard_at = progress.clock_read_at = self._clock()
         progress.voter, progress.lacks_files = reply.voter, reply.lacks_files
-        progress.awaited = reply.awaited
-        progress.clock_ms, progress.clock_read_at = reply.clock_ms, progress.heard_at
+        progress.awaited, progress.clock_ms = reply.awaited, reply.clock_ms
         progress.synced = reply.synced_index
-        if reply.outcome == AppendReply.MATCHED:
-            if self._contradicts(reply):
+        outcome, index, last_index = reply.outcome, reply.index, self._journal.last_index
+        if outcome == _MATCHED:
+            if index > last_index or (reply.entry_term != self._engine.term and self._contradicts(reply)):
                 logger.error(
-                    "%s holds entries up to %d as committed that this log lost: stopping it",
-                    peer_id,
-                    reply.index,
+                    "%s holds entries up to %d as committed that this log lost: stopping it", peer_id, index
                 )
-                progress.contradicted(min(reply.index, self._journal.last_index))
+                progress.contradicted(min(index, last_index))
             else:
-                progress.matched(reply.index)
-                self._stages.held(peer_id, progress.match)
-        elif reply.outcome == AppendReply.NO_SPACE:
+                progress.matched(index)
+                self._stages.held(peer_id, progress.match, now)
+        elif outcome == AppendReply.NO_SPACE:
             progress.refused()
-        elif reply.outcome == AppendReply.RESET:
-            progress.reset(reply.index, self._journal.last_index)
-        if self.counts(peer_id) and not self._count(peer_id, progress):
-            self._deliver(peer_id, success=False, index=0)  # alive: feeds check-quorum, claims nothing
+        elif outcome == AppendReply.RESET:
+            progress.reset(index, last_index)
+        commit_index = self._engine.commit_index
+        if self._peers.count(peer_id, progress.voter, commit_index):
+            self._engine.heard_follower(peer_id, now)
+            self._count(progress)
+        return progress.next <= last_index or (progress.awaited and progress.commit_sent < commit_index)
 
     def _contradicts(self, reply: AppendReply) -> bool:
         """Does the peer hold a committed entry that this log lacks?
 
         A power loss under a weak sync policy can take one from a majority. That majority's log counts now.
         """
-        if reply.index > self._journal.last_index:
-            return True
         ours = term_or_none(self._journal, reply.index)
         return bool(ours and reply.entry_term) and ours != reply.entry_term
 
@@ -255,44 +262,47 @@ class Leader:
         progress.voter = reply.voter
         self.snapshots.on_reply(peer_id, progress, reply)
         if self.counts(peer_id):
-            self._deliver(peer_id, success=False, index=0)
+            self._engine.heard_follower(peer_id, progress.heard_at)
 
     def on_durable(self) -> None:
         """A sync has finished here: count the replies that waited for it."""
-        self._stages.held(self._node_id, self._log.durable_index)
+        self._stages.held(self._node_id, self._log.durable_index, self._clock())
         for peer_id, progress in self.progress.items():
             if progress.match > progress.counted and self.counts(peer_id):
-                self._count(peer_id, progress)
+                self._count(progress)
 
     def has_news(self) -> bool:
         """Does a peer hold, as durably as this node, an entry that is not committed yet?"""
         commit_index = self._engine.commit_index
         return any(progress.counted > commit_index for progress in self.progress.values())
 
-    def _count(self, peer_id: str, progress: Progress) -> bool:
-        """Tell the engine how much a peer that counts holds of the entries durable here. False: nothing is
-        new.
-        """
-        index = min(progress.match, self._durability.countable_index)
-        if index <= progress.counted:
+    def _count(self, progress: Progress) -> None:
+        """Count the copies of a voter, as far as the entries are durable here."""
+        index = self._durability.countable(progress.match)
+        if index > progress.counted:
+            progress.counted = index
+
+    def advance_commit(self) -> bool:
+        """Raft's commit rule: commit the last entry of this term that a majority holds. True: it is new."""
+        engine, voters = self._engine, self._members.current.voters
+        commit_index, needed = engine.commit_index, len(voters) // 2  # beside this node
+        held = []
+        for peer_id, progress in self.progress.items():
+            if progress.counted > commit_index and peer_id in voters:
+                held.append(progress.counted)
+        if len(held) < needed:
             return False
-        progress.counted = index
-        self._deliver(peer_id, success=True, index=index)
+        held.sort()
+        index = self._durability.countable(held[-needed] if needed else self._journal.last_index)
+        if index <= commit_index or index < engine.no_op_index:
+            return False
+        assert engine.leads, "only a leader commits by counting"
+        self._durability.check(index)
+        engine.commit_to(index)
+        self._stages.committed(index)
         return True
 
-    def _deliver(self, peer_id: str, *, success: bool, index: int) -> None:
-        message = {"type": "next_node_idx", "next_node_idx": index + 1, "reset": False, "success": success}
-        self._engine.deliver(peer_id, message)
-
     # Sending ---------------------------------------------------------------------------------
-
-    def has_work_for(self, peer_id: str) -> bool:
-        """After a reply: is there an entry to commit or to send, or a commit index that the peer awaits?"""
-        progress = self.progress.get(peer_id)
-        if progress is None or progress.counted > self._engine.commit_index:
-            return True
-        owes_commit = progress.awaited and progress.commit_sent < self._engine.commit_index
-        return owes_commit or progress.next <= self._journal.last_index
 
     def heartbeat_deadline(self) -> float:
         """Return when the next heartbeat is due."""
@@ -316,20 +326,41 @@ class Leader:
         probe. `confirm` asks the same of the peers that are in sync, for a waiting read. Peers reply to other
         messages only when they have something new to acknowledge.
         """
-        if self.is_silent:
-            return
         heartbeat = self.is_heartbeat_due(now)
         if heartbeat:
             self.heartbeat_at = now + self._heartbeat_s
             self.on_heartbeat()
+        self.replicate(now, heartbeat=heartbeat, confirm=confirm)
+
+    def broadcast(self, frame: Frame) -> bool:
+        """Send the newest entry to the peers that have been sent all others. False: one of them has not."""
+        index, ready, are_all_ready = frame.index, [], True
+        commit_index = self._engine.commit_index
+        for peer_id, progress in self.progress.items():
+            if progress.next == index and progress.may_send() and self._network.has_room(peer_id):
+                progress.sent(index, frame.size)
+                progress.commit_sent, progress.push_at = commit_index, None
+                ready.append(peer_id)
+            elif peer_id in self._sessions:
+                are_all_ready = False
+        if ready:
+            self._network.broadcast(
+                ready, self._append_message(index - 1, 1, 0), (frame.header, *frame.parts)
+            )
+        return are_all_ready
+
+    def replicate(self, now: float, *, heartbeat: bool = False, confirm: bool = False) -> None:
+        """Send each peer what is due: entries, a probe, a snapshot or the commit index. See `send`."""
+        if self.is_silent:
+            return
         self._must_answer = heartbeat or confirm
         self._is_heartbeat = heartbeat
-        next_push = self._next_push_at if now < self._next_push_at else math.inf
+        next_push = math.inf
         last_index, commit_index = self._journal.last_index, self._engine.commit_index
         for peer_id, progress in self.progress.items():
             if heartbeat:
                 progress.repeat_probe()
-            elif not confirm and progress.next > last_index and progress.state is State.REPLICATE:
+            elif not confirm and progress.next > last_index and progress.state is _REPLICATE:
                 if progress.commit_sent == commit_index:
                     continue  # it has been sent all that there is
                 if not progress.awaited and now < (push_at := self._push_at(progress, now)):
@@ -385,17 +416,21 @@ class Leader:
     def _send_append(
         self, peer_id: str, previous: int, buffers: Sequence[Buffer], count: int, *, must_answer: bool = False
     ) -> None:
-        previous_term = self._journal.term_at(previous)
-        assert previous_term is not None, f"entry {previous} before a message to {peer_id} is not here"
         self._round += 1
-        append = AppendEntries(
-            previous_index=previous,
-            previous_term=previous_term,
-            commit_index=self._engine.commit_index,
-            count=count,
-            sync_policy=self._durability.policy,
-            round=self._round if must_answer or self._must_answer else 0,
+        message = self._append_message(
+            previous, count, self._round if must_answer or self._must_answer else 0
         )
         progress = self.progress[peer_id]
         progress.commit_sent, progress.push_at = self._engine.commit_index, None
-        self._network.send(peer_id, PeerMessage(term=self._engine.term, append_entries=append), buffers)
+        self._network.send(peer_id, message, buffers)
+
+    def _append_message(self, previous: int, count: int, round_number: int) -> PeerMessage:
+        """Return an AppendEntries, valid until the next call."""
+        engine, request = self._engine, self._request
+        term = self._message.term = engine.term
+        previous_term = term if previous >= engine.no_op_index else self._journal.term_at(previous)
+        assert previous_term is not None, f"entry {previous} before a message is not here"
+        request.previous_index, request.previous_term, request.count = previous, previous_term, count
+        request.commit_index, request.round = engine.commit_index, round_number
+        request.sync_policy = self._durability.policy
+        return self._message

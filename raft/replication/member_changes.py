@@ -19,7 +19,6 @@ from functools import partial
 from quorumlog.proto.entry_pb2 import Member
 from quorumlog.raft.base.errors import Dropped, MembershipRefused
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.engine.engine import SUCCESS
 from quorumlog.raft.engine.journal import Draft
 from quorumlog.raft.engine.membership import MEMBERS_MAX, Configuration, encode, with_directory
 from quorumlog.raft.replication.leader import Leader
@@ -227,7 +226,9 @@ class MemberChanges:
         index, term = self._journal.last_index + 1, self._engine.term
         landed = partial(self._landed, pending, index, term)
         has_room = self._alarms.ensure_space(len(payload), 1, rolls=rolls)
-        if not (has_room and self._engine.append(Draft(layout.KIND_MEMBERSHIP, (payload,)), landed)):
+        if not (
+            has_room and self._engine.append(Draft(layout.KIND_MEMBERSHIP, (payload,), len(payload)), landed)
+        ):
             if pending is not None:
                 pending.resolve(self._alarms.refusal())
             return
@@ -236,12 +237,10 @@ class MemberChanges:
             pending.proposed = True
         self._appended()
 
-    def _landed(
-        self, pending: PendingProposal | None, index: int, term: int, results: object, reason: int
-    ) -> None:
+    def _landed(self, pending: PendingProposal | None, index: int, term: int, results: object) -> None:
         if pending is None:
             return
-        if reason == SUCCESS:
+        if results is not None:
             pending.resolve(Committed(index, term, None, self._durability.policy))
         else:
             pending.resolve(Dropped(f"another leader's entry took index {index}"))

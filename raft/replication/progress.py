@@ -32,6 +32,9 @@ class State(enum.StrEnum):
     SNAPSHOT = "snapshot"
 
 
+_PROBE, _REPLICATE = State.PROBE, State.REPLICATE  # looking them up is slow in Python 3.11
+
+
 class SnapshotProgress:
     """A state on its way to one peer, in one session.
 
@@ -70,7 +73,7 @@ class Progress:
 
     - match < next; the peer holds every entry up to match, as durable as the policy asks. Within a session
       match never falls.
-    - counted: the last index reported to the engine, after the leader's own copy was durable. It never falls.
+    - counted: the last index that counts towards a commit, being durable at the leader too. It never falls.
     - In probe at most one message is unanswered. Only in replicate are entries in flight: WINDOW_BYTES_MAX,
       and the message that passes it.
     """
@@ -122,7 +125,7 @@ class Progress:
 
     def may_send(self) -> bool:
         """May entries be sent (there being any)?"""
-        return self.state is State.REPLICATE and self._in_flight_bytes < self._window
+        return self.state is _REPLICATE and self._in_flight_bytes < self._window
 
     def probed(self) -> None:
         self._awaiting_probe = True
@@ -145,11 +148,12 @@ class Progress:
             self._window = WINDOW_BYTES_MAX
         while self._in_flight and self._in_flight[0][0] <= index:
             self._in_flight_bytes -= self._in_flight.popleft()[1]
-        if self.state is State.PROBE:
+        if self.state is _PROBE:
             self.state = State.REPLICATE
             self._awaiting_probe = False
             self.next = self.match + 1
-        self.next = max(self.next, self.match + 1)
+        elif self.next <= self.match:
+            self.next = self.match + 1
 
     def contradicted(self, index: int) -> None:
         """The peer holds another entry there as committed: send ours, which stops that node."""

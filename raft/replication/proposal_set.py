@@ -93,6 +93,11 @@ class ProposalSet:
     def in_flight_count(self) -> int:
         return len(self._in_flight)
 
+    @property
+    def is_empty(self) -> bool:
+        """Is nothing queued or in flight?"""
+        return not (self._in_flight or self._queue.count)
+
     def offer(
         self, proposal: Proposal, deadline: float, resolve: Callable[[Outcome], None]
     ) -> PendingProposal:
@@ -109,7 +114,7 @@ class ProposalSet:
     def has_room(self, owner: str, size: int) -> bool:
         """Can an owner put in a command of this size now?"""
         queue = self._queue
-        if len(queue) >= QUEUE_COUNT_MAX:
+        if queue.count >= QUEUE_COUNT_MAX:
             return False
         free = QUEUE_BYTES_MAX - queue.size - size
         if not owner:
@@ -118,7 +123,7 @@ class ProposalSet:
         return free >= OWN_BYTES and (not held or held + size <= free)
 
     def watch(self, deadline: float, resolve: Callable[[Outcome], None]) -> PendingProposal:
-        """Give a deadline to a command that goes another way."""
+        """Give a deadline to a command that bypasses the queue."""
         pending = PendingProposal(_RELEASED, deadline, resolve, 0)
         heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
         return pending
@@ -146,9 +151,10 @@ class ProposalSet:
 
     def proposed(self, index: int, term: int, group: Sequence[PendingProposal], sync_policy: int) -> None:
         """The group is entry `index` of `term` now, appended under `sync_policy`."""
+        size = 0
         for pending in group:
             pending.proposed = True
-        size = sum(pending.size for pending in group)
+            size += pending.size
         self._in_flight[index, term] = (group, size, sync_policy)
         self._in_flight_bytes += size
 

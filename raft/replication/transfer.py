@@ -38,6 +38,7 @@ class Transfer:
 
     def __init__(self, site: Site, leader: Leader) -> None:
         self.stands_in_term = 0  # this node stands, in that term, because a leader told it to
+        self.is_under_way = False  # then nothing may be proposed: the target has to reach the end of this log
         self._node_id = site.config.node_id
         self._engine = site.engine
         self._journal = site.journal
@@ -48,11 +49,6 @@ class Transfer:
         self._settles_s = 2 * site.config.election_timeout_s_max  # by then the target has won, or will not
         self._leader = leader
         self._attempt: Attempt | None = None
-
-    @property
-    def is_under_way(self) -> bool:
-        """Is there an attempt? Then nothing may be proposed: the target has to reach the end of this log."""
-        return self._attempt is not None
 
     @property
     def heir(self) -> str | None:
@@ -88,6 +84,7 @@ class Transfer:
             raise TransferFailed(f"{name} is not connected to the leader")
         logger.info("term %d: handing leadership to %s", self._engine.term, name)
         self._attempt = Attempt(name, self._engine.term, self._clock() + timeout_s, resolve)
+        self.is_under_way = True
         self._wake()
 
     def deadline(self) -> float:
@@ -135,7 +132,7 @@ class Transfer:
         self._resolve(TransferFailed(reason))
 
     def _resolve(self, outcome: TransferOutcome) -> None:
-        attempt, self._attempt = self._attempt, None
+        attempt, self._attempt, self.is_under_way = self._attempt, None, False
         assert attempt is not None
         attempt.resolve(outcome)
 

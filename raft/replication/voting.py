@@ -59,12 +59,11 @@ class Voting:
             last = {"last_log_index": message["last_log_index"], "last_log_term": message["last_log_term"]}
             request = RequestVote(**last, transfer=message["term"] == self._transfer.stands_in_term)
             self._network.send(peer_id, PeerMessage(term=term, request_vote=request))
-        elif message["type"] == "response_vote":
-            assert message["term"] == term
+        else:
+            assert (message["type"], message["term"]) == ("response_vote", term), (
+                f"the engine sends {message}"
+            )
             self._network.send(peer_id, PeerMessage(term=term, vote=Vote()))
-        else:  # to an append the follower has its own reply
-            assert message["type"] == "next_node_idx", f"the engine sends {message['type']}"
-            assert message["success"], "admission lets only matching entries reach the engine"
 
     def deadline(self) -> float:
         """Return when to look whether this directory votes now."""

@@ -87,4 +87,4 @@ class PeerSessions:
             self._heard.add(peer_id)
             self.why_refused = ""
             self._replica.alarms.raised.discard(Alarm.REFUSED)
-        self._happened(lambda: self._replica.receive(peer_id, session, message, attachment))
+        self._happened(partial(self._replica.receive, peer_id, session, message, attachment))

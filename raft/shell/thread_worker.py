@@ -3,26 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
 from threading import Thread
 
-_Work = tuple[Callable[[], None], Callable[[BaseException | None], None]]
+_Work = tuple[Callable[[], None], Callable[[BaseException | None], object]]
 
 
 class ThreadWorker:
     """base/host.py's Worker. `guard` runs, on the loop's thread, what follows each piece of work."""
 
-    def __init__(self, name: str, guard: Callable[[Callable[[], None]], None]) -> None:
+    def __init__(self, name: str, guard: Callable[[Callable[[], object]], object]) -> None:
         self._loop = asyncio.get_running_loop()
         self._guard = guard
         self._queue: SimpleQueue[_Work | None] = SimpleQueue()
         self._thread = Thread(target=self._run, name=name, daemon=True)
         self._started = False  # with the first work: the construction around it may still fail
 
-    def submit(self, work: Callable[[], None], done: Callable[[BaseException | None], None]) -> None:
+    def submit(self, work: Callable[[], None], done: Callable[[BaseException | None], object]) -> None:
         if not self._started:
             self._started = True
             self._thread.start()
@@ -46,5 +45,7 @@ class ThreadWorker:
                 work()
             except BaseException as caught:  # noqa: BLE001 (whatever it is, the loop must hear of it)
                 error = caught
-            with contextlib.suppress(RuntimeError):  # the loop is closed: the disk had hung
+            try:
                 self._loop.call_soon_threadsafe(self._guard, partial(done, error))
+            except RuntimeError:  # the loop is closed: the disk had hung
+                continue

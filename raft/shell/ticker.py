@@ -18,7 +18,7 @@ class Ticker:
     - `is_scheduled`: the tick comes with the loop's next turn.
     """
 
-    def __init__(self, tick: Callable[[], None]) -> None:
+    def __init__(self, tick: Callable[[], object]) -> None:
         self.is_scheduled = False
         self.is_stopped = False
         self._loop = asyncio.get_running_loop()

@@ -47,6 +47,9 @@ class LineCall:
     async def accept(self) -> None:
         """The first response says it."""
 
+    def offer_to(self, take):
+        """Every request goes through `read`."""
+
     async def read(self) -> bytes | None:
         return bytes.fromhex((await self._reader.readline()).decode()) or None
 

@@ -106,7 +106,7 @@ def test_requests_are_counted_and_waits_are_told() -> None:
         async def ask(raw: bytes, call: Any) -> bytes:
             return raw
 
-        raft_group: Any = SimpleNamespace(consensus=None, machine=machine)
+        raft_group: Any = SimpleNamespace(consensus=SimpleNamespace(catch_up=int), machine=machine)
         runner = CallRunner(raft_group, "", {Method.FETCH: ask}, throttle)
         call = Mock(owner="billing-1", respond=AsyncMock())
         began_s = asyncio.get_running_loop().time()

@@ -113,9 +113,6 @@ class TestWhatTheOverridesRestOn:
         ]
         assert {node.name for node in users} == {"__getPrevLogIndexTerm", "__sendAppendEntries"}
 
-    def test_truncation_happens_only_when_more_than_the_previous_entry_comes_back(self) -> None:
-        assert "if len(prevEntries) > 1:" in source("__onMessageReceived")
-
     def test_a_message_without_previous_entry_touches_no_log(self) -> None:
         text = source("__onMessageReceived")
         assert "if 'prevLogIdx' in message:" in text
@@ -125,11 +122,6 @@ class TestWhatTheOverridesRestOn:
     def test_a_vote_request_with_a_higher_term_raises_the_term_before_it_is_refused(self) -> None:
         text = source("__onMessageReceived")
         assert text.index("self.__setCurrentTerm(message['term'], None)") < text.index("lastLogTerm < ")
-
-    def test_a_proposal_is_appended_in_the_call_that_empties_the_queue(self) -> None:
-        text = source("_checkCommandsToApply")
-        assert "self.__raftLog.add(command, idx, term)" in text
-        assert "self.__commandsWaitingCommit[idx].append((term, callback))" in text
 
     def test_the_leader_appends_its_no_op_through_the_journal(self) -> None:
         assert "self.__raftLog.add(_bchr(_COMMAND_TYPE.NO_OP), idx, term)" in source("__onBecomeLeader")

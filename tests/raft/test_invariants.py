@@ -35,9 +35,8 @@ def test_proposals_whose_bytes_are_never_given_back(monkeypatch: pytest.MonkeyPa
 
 
 def test_a_leader_that_counts_entries_that_no_node_has(monkeypatch: pytest.MonkeyPatch) -> None:
-    def count(self: Leader, peer_id: str, progress: Progress) -> bool:
+    def count(self: Leader, progress: Progress) -> None:
         progress.counted = self._journal.last_index + 1
-        return True
 
     cluster = Cluster(3)
     cluster.start()

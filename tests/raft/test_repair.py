@@ -437,7 +437,7 @@ class TestCrashes:
         file = SealedFile(up(node).log.bases[0], "log")
         spoil(node, file)
         notice(node)
-        cluster.run_until(lambda: up(node).upkeep.repairer.repairing == file)
+        cluster.run_until(lambda: up(node).upkeep.repairer.repairing == file, step_s=0.0005)
         up(node).log.drop_before(up(node).log.bases[1])
         cluster.run_until(lambda: up(node).upkeep.repairer.repairing is None)
         assert is_whole(node)

@@ -586,7 +586,8 @@ class TestLiveness:
             node.kill()
         outcomes = [cluster.propose(leader, timeout_s=3.0) for _ in range(5)]
         cluster.run(3.5)
-        assert all(len(outcome) == 1 and isinstance(outcome[0], OutcomeUnknown) for outcome in outcomes)
+        # The first became an entry at once; the others waited for its commit.
+        assert [type(each) for (each,) in outcomes] == [OutcomeUnknown, *[NotLeader] * 4]
 
 
 class TestWhatAReviewFound:

@@ -26,33 +26,33 @@ def seen(times: EntryTimes) -> tuple[float, dict[str, float], float, float]:
 
 def test_each_entry_has_its_times() -> None:
     stages = Stages(Clock(), "n1")
-    stages.appended(7, 0.5)
-    stages.appended(8, 0.5)
-    stages.held("n1", 7)
-    stages.held("n2", 8)
+    stages.appended(7, 0.1, 0.2)
+    stages.appended(8, 0.1, 0.3)
+    stages.held("n1", 7, 0.4)
+    stages.held("n2", 8, 0.5)
     stages.committed(7)
-    assert seen(stages.applied(7)) == (1, {"n1": 3, "n2": 4}, 5, 6)
-    stages.held("n1", 8)
-    stages.held("n2", 8)  # again: the first time counts
+    assert seen(stages.applied(7)) == (0.2, {"n1": 0.4, "n2": 0.5}, 1, 2)
+    stages.held("n1", 8, 2.5)
+    stages.held("n2", 8, 2.6)  # again: the first time counts
     stages.committed(8)
-    assert seen(stages.applied(8)) == (2, {"n2": 4, "n1": 7}, 8, 9)
+    assert seen(stages.applied(8)) == (0.3, {"n2": 0.5, "n1": 2.5}, 3, 4)
 
 
 def test_entries_without_times_have_none() -> None:
     stages = Stages(Clock(), "n1")
-    stages.held("n1", 5)  # of an earlier leader
+    stages.held("n1", 5, 0.5)  # of an earlier leader
     stages.committed(5)
     assert seen(stages.applied(5)) == (0, {}, 0, 1)
 
 
 def test_a_new_leadership_starts_over() -> None:
     stages = Stages(Clock(), "n1")
-    stages.appended(7, 0.5)
-    stages.held("n2", 7)
+    stages.appended(7, 0.1, 0.2)
+    stages.held("n2", 7, 0.3)
     stages.start_over()  # the entry was lost, and another one has its place
-    stages.appended(7, 0.5)
-    stages.held("n2", 7)
-    assert seen(stages.applied(7)) == (3, {"n2": 4}, 0, 5)
+    stages.appended(7, 0.4, 0.5)
+    stages.held("n2", 7, 0.6)
+    assert seen(stages.applied(7)) == (0.5, {"n2": 0.6}, 0, 1)
 
 
 @pytest.mark.parametrize(

@@ -53,6 +53,7 @@ class SimulatedCall:
         self.may_forward = not no_forward
         self.owner = f"client {id(open_call)}"  # each stream takes its turns
         self.requests: asyncio.Queue[bytes] | None = None
+        self._take = None
 
     def time_left_s(self, default_s: float) -> float:
         """See Call."""
@@ -75,6 +76,21 @@ class SimulatedCall:
         """See StreamCall."""
         assert self.requests is not None
         return await self.requests.get()
+
+    def offer_to(self, take):
+        """See StreamCall. Half of the calls do without, as those of gRPC do."""
+        if self._call._calls.cluster.random.random() < 0.5:
+            self._take = take
+
+    def try_write(self, message):
+        """See StreamCall."""
+        self._call.answer(message)
+        return True
+
+    def arrived(self, raw):
+        is_awaited = self.requests.empty() and any(not each.done() for each in self.requests._getters)
+        if not (is_awaited and self._take is not None and self._take(raw)):
+            self.requests.put_nowait(raw)
 
     async def write(self, message: bytes) -> None:
         """See StreamCall."""
@@ -169,7 +185,7 @@ class OpenCall:
 
     def _request(self, raw: bytes) -> None:
         if self._context.requests is not None:
-            self._context.requests.put_nowait(raw)
+            self._context.arrived(raw)
 
     def _hang_up(self) -> None:
         if self._task is not None and not self._task.done():

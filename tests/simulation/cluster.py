@@ -96,13 +96,13 @@ class Cluster:
         if self.violation is not None:
             raise self.violation
 
-    def run_until(self, condition: Callable[[], bool], seconds: float = 30.0) -> None:
+    def run_until(self, condition: Callable[[], bool], seconds: float = 30.0, step_s: float = 0.01) -> None:
         """Run until the condition holds. Fails after `seconds` of simulated time."""
         end = self.events.now + seconds
         while not condition():
             if self.events.now >= end:
                 raise Violation(f"not within {seconds} simulated seconds (seed {self.seed})")
-            self.run(0.01)
+            self.run(step_s)
 
     def draw(self, interval: tuple[float, float]) -> float:
         return self.random.uniform(*interval)

@@ -27,9 +27,7 @@ from quorumlog.node.machine.producer import producers, transactions
 from quorumlog.node.raft_group import freshness as consistency
 from quorumlog.raft.engine import durability, journal, membership, peers
 from quorumlog.raft.engine import hard_state as hardstate
-from quorumlog.raft.engine.engine import Engine
-from quorumlog.raft.replication import follower, leader, reads, snapshot_receiver
-from quorumlog.raft.replication import progress as progress_module
+from quorumlog.raft.replication import follower, reads, snapshot_receiver
 from quorumlog.raft.replication.admission import Admitted, LogView, Refused, admit
 from quorumlog.raft.upkeep import confirmations
 from quorumlog.raft.upkeep.copying import archive_keeper, file_spreader
@@ -113,24 +111,24 @@ def _unclamped_commit() -> Sequence[Patch]:
 
 
 def _acks_before_durable() -> Sequence[Patch]:
-    return [(durability.Durability, "countable_index", property(lambda self: self._log.last_index))]
+    """Without the product's assertion: the simulation is to notice."""
+    return [
+        (durability.Durability, "countable", lambda self, index: index),
+        (durability.Durability, "check", lambda self, index: None),
+    ]
 
 
 def _leader_counts_itself_early() -> Sequence[Patch]:
     """The followers' copies are durable; the leader's own is counted before it is."""
+    real = durability.Durability.countable
 
-    def count(self: Any, peer_id: str, progress: progress_module.Progress) -> bool:
-        if not self.counts(peer_id) or progress.match <= progress.counted:
-            return False
-        progress.counted = progress.match
-        self._deliver(peer_id, success=True, index=progress.match)
-        return True
+    def countable(self: Any, index: int) -> int:
+        return index if self._engine.leads else real(self, index)
 
-    def entries(self: Any, fromIDx: Any, count: Any = None, maxSizeBytes: Any = None) -> list[Any]:
-        term = self._journal.term_at(fromIDx) if fromIDx is not None else None
-        return [] if term is None else [(None, fromIDx, term)]
-
-    return [(leader.Leader, "_count", count), (Engine, "_SyncObj__getEntries", entries)]
+    return [
+        (durability.Durability, "countable", countable),
+        (durability.Durability, "check", lambda self, index: None),
+    ]
 
 
 def _recovered_tail_is_believed() -> Sequence[Patch]:

@@ -33,9 +33,7 @@ def plan_drops(node):
         drop = planner.plan(_facts(replica, limits)).drop
         if drop is not None and retention.may_start_at(drop.base):
             with suppress(NotProposed):
-                in_flight.append(
-                    replica.proposer.propose(start_at(drop.base), 10.0, lambda _: in_flight.clear())
-                )
+                in_flight.append(replica.propose(start_at(drop.base), 10.0, lambda _: in_flight.clear()))
 
     retention.tick = tick_and_plan
 

@@ -27,6 +27,7 @@ class Tally:
         self.unknown = 0
         self.reads = 0
         self.faults: Counter[str] = Counter()
+        self.paths: Counter[str] = Counter()
         self.healed_in_s: list[float] = []
 
     def add(self, outcome: Outcome) -> None:
@@ -38,6 +39,7 @@ class Tally:
         self.unknown += outcome.unknown
         self.reads += outcome.reads
         self.faults.update(outcome.faults)
+        self.paths.update(outcome.paths)
         self.healed_in_s.append(outcome.healed_in_s)
 
     def summary(self) -> dict[str, object]:
@@ -55,6 +57,7 @@ class Tally:
                 "max": round(healed[-1], 2),
             },
             "cpu_s": round(self.cpu_s, 1),
+            "paths": dict(sorted(self.paths.items())),
             "faults": dict(sorted(self.faults.items())),
         }
 

@@ -29,6 +29,7 @@ from quorumlog.node.service.group.queue import keeper as queue_keeper
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.invariants import enforce
 from quorumlog.raft import consensus as consensus_module
+from quorumlog.raft import replica as replica_module
 from quorumlog.raft.engine import engine as engine_module
 from quorumlog.raft.network import transport as transport_module
 from quorumlog.raft.shell import ticker
@@ -41,6 +42,7 @@ from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.simulation.events import Running, get_running
 from tests.simulation.loop import SimulatedLoop
 from tests.simulation.network import Acceptor, NodeLoop
+from tests.simulation.paths import CountedSteady
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
@@ -202,6 +204,7 @@ def install() -> None:
     randomness = Randomness()
     consensus_module.time = ticker.time = clocks  # type: ignore[assignment]
     consensus_module.ThreadWorker = _worker  # type: ignore[assignment, misc]
+    replica_module.Steady = CountedSteady
     transport_module.Acceptor = _acceptor  # type: ignore[assignment, misc]
     condensing.condense = _condense  # type: ignore[assignment]
     keyring.urandom = lambda size: randomness.randbytes(size)  # type: ignore[attr-defined]

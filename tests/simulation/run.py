@@ -16,6 +16,7 @@ from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, Quorumlo
 from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.raft import steady
 from quorumlog.raft.config import DAY_S
 from quorumlog.raft.replication import snapshot_sender
 from quorumlog.storage.log import LogOptions
@@ -28,6 +29,7 @@ from tests.simulation.keys import KeyRotator, is_encrypted
 from tests.simulation.mixed_builds import MixedBuilds
 from tests.simulation.nemesis import MIXES, Nemesis
 from tests.simulation.observed_log import ObservedLog
+from tests.simulation.paths import CountedSteady
 from tests.simulation.protocol import Protocol
 from tests.simulation.queues import DEAD, QueueWorkers
 from tests.simulation.transactions import Relay, Teller
@@ -38,6 +40,7 @@ CLEANER_PAUSE_S: Final = cleaner.PAUSE_S
 LEAST_BYTES: Final = planner.COMPACT_BYTES
 FRONT_BYTES: Final = planner.FREED_BYTES
 PIECE_BYTES: Final = snapshot_sender.PIECE_BYTES
+CALM_COUNT: Final = steady.CALM_COUNT
 # Once everything heals: until a node leads and a write is acknowledged; until all nodes are level.
 SERVES_WITHIN_S: Final = 10.0
 LEVEL_WITHIN_S: Final = 60.0
@@ -59,6 +62,7 @@ class Outcome:
     cpu_s: float = 0.0
     digest: int = 0
     faults: Counter[str] = field(default_factory=Counter)
+    paths: Counter[str] = field(default_factory=Counter)  # see paths.py
     lines: list[str] = field(default_factory=list)
 
 
@@ -75,6 +79,7 @@ class Run:
         traced: bool = False,
     ) -> None:
         self.outcome = Outcome(seed, nodes)
+        CountedSteady.counts = self.outcome.paths
         self.cluster = Cluster(nodes, seed, traced=traced)
         self.cluster.log_class = ObservedLog
         Protocol(self.cluster)
@@ -109,6 +114,7 @@ class Run:
             cluster.retention = RetentionLimits(size, draw.choice((None, 3.0, 20.0)))
         if self.mix in ("members", "wiped", "everything") and cluster.seed % 2:  # new nodes get files
             cluster.retention = replace(cluster.retention, replay_bytes=10_000)
+        steady.CALM_COUNT = CALM_COUNT if cluster.seed % 3 == 0 else 0  # the runs are seldom calm for long
         cleaner.PAUSE_S = 0.5 if self.mix in ("clean", "compact") else CLEANER_PAUSE_S
         planner.FREED_BYTES = 1 if self.mix in ("clean", "compact") else FRONT_BYTES
         undo_s = draw.choice((0.0, 3.0)) if self.mix == "compact" else 0.0
@@ -146,7 +152,7 @@ class Run:
         except Violation as violation:
             self.outcome.violation = str(violation)
         finally:
-            snapshot_sender.PIECE_BYTES = PIECE_BYTES
+            snapshot_sender.PIECE_BYTES, steady.CALM_COUNT = PIECE_BYTES, CALM_COUNT
         self._sum_up(time.process_time() - began)
         return self.outcome
 

@@ -256,7 +256,7 @@ class Cluster(simulated.Cluster):
 
         assert node.replica is not None
         try:
-            node.replica.proposer.propose(Proposal(fragment, (body,)), timeout_s, resolve)
+            node.replica.propose(Proposal(fragment, (body,)), timeout_s, resolve)
         except NotProposed as error:
             self.outcomes.append(error)
         return outcomes

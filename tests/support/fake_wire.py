@@ -28,7 +28,7 @@ _Work = Callable[[Any, "WireContext"], Any]
 def runner_of(handlers: dict[Method, Any], leader: tuple[str, str] | None = None) -> CallRunner:
     """Return a real runner for these handlers, which admits callers of any cluster and has no quotas."""
     leader_id, address = leader or (None, None)
-    consensus = SimpleNamespace(leader_id=leader_id, leader_client_address=address)
+    consensus = SimpleNamespace(leader_id=leader_id, leader_client_address=address, catch_up=lambda: None)
     raft_group: Any = SimpleNamespace(consensus=consensus, machine=SimpleNamespace(quotas=()))
     runner: Any = CallRunner(raft_group, "", handlers, Throttle(raft_group.machine))
     runner.admit = lambda cluster, cluster_id: None

@@ -29,6 +29,7 @@ from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.base.stages import Stage
 from quorumlog.raft.base.status import PeerState, RaftCounters, RaftStatus, Role, ScrubStatus
 from quorumlog.raft.engine.membership import encode
+from quorumlog.raft.replication.proposal_set import Outcome
 from quorumlog.raft.shell.loop_watch import LoopWatch
 from quorumlog.storage.format import KIND_COMMANDS, KIND_MEMBERSHIP, KIND_NO_OP, STARTS_SEGMENT
 from quorumlog.storage.frame import Frame
@@ -184,6 +185,15 @@ class LocalConsensus:
         if not self._held:
             self._commit()
         return landed
+
+    def submit(self, proposal: Proposal, timeout_s: float, resolve: Callable[[Outcome], None]) -> None:
+        """See ReplicatedLog."""
+        self.begin(proposal, timeout_s).add_done_callback(
+            lambda done: resolve(done.exception() or done.result())
+        )
+
+    def catch_up(self) -> None:
+        """See ReplicatedLog."""
 
     async def wait_applied(self, index: int, timeout_s: float) -> None:
         """See ReplicatedLog."""

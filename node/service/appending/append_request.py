@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
 from quorumlog.node.config.node_config import Limits
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.batch_contents import BatchContents
@@ -33,10 +35,11 @@ _HASH_US: Final = 2
 KEY_HASHES_MAX: Final = 8_192
 
 
-class AppendRequest(NamedTuple):
+@dataclass(slots=True)
+class AppendRequest:
     """One append, and the body that travels beside it."""
 
-    topic_id: int
+    topic: Topic
     partition: int
     header: batch_pb2.BatchHeader
     body: bytes
@@ -45,7 +48,7 @@ class AppendRequest(NamedTuple):
 
     def write_to(self, append: entry_pb2.Append, raft_group: RaftGroup) -> None:
         """Fill in the entry's message: it is one of many thousands, and each further copy would cost 2 us."""
-        append.topic_id = self.topic_id
+        append.topic_id = self.topic.topic_id
         append.partition = self.partition
         append.batch.CopyFrom(self.header)
         if self.key_hashes and self.key_id == raft_group.encryption.key_id:
@@ -58,6 +61,36 @@ class AppendRequest(NamedTuple):
         return operation
 
     @classmethod
+    def unopened(
+        cls, batch: service_pb2.TopicBatch, call: Call, raft_group: RaftGroup, limits: Limits
+    ) -> AppendRequest:
+        """Check a batch without decoding it, and that its topic exists. Raises Refusal, BatchError.
+
+        That is all there is to check unless `needs_contents`.
+        """
+        caller, name = call.caller, batch.topic
+        require_topic(caller, raft_group.machine, name)
+        require_changeable(caller, raft_group.machine, name)
+        place = raft_group.reader.place(name, batch.partition)
+        header = batch.header
+        body = batch.body  # protobuf makes the bytes object here: ask once
+        check_batch_header(header, body, max_batch_bytes=limits.batch_bytes)
+        _check_sizes(header, limits.record_bytes)
+        return cls(place.topic, place.number, header, body)
+
+    def needs_contents(self, call: Call) -> bool:
+        """Do the checks have to decode the batch? Then use `of`."""
+        topic = self.topic
+        return (
+            bool(topic.settings.key_guards) or self._may_be_too_large or is_restricted_in(call.caller, topic)
+        )
+
+    @property
+    def _may_be_too_large(self) -> bool:
+        limit, header = self.topic.settings.max_record_bytes, self.header
+        return bool(limit) and (header.codec != batch_pb2.CODEC_NONE or header.body_size > limit)
+
+    @classmethod
     async def of(
         cls,
         batch: service_pb2.TopicBatch,
@@ -67,36 +100,27 @@ class AppendRequest(NamedTuple):
         slices: Slices,
         records: int,
     ) -> AppendRequest:
-        """Check a batch, and that its topic exists. Raises Refusal, BatchError, KeyMissing.
+        """Check a batch completely. Raises Refusal, BatchError, KeyMissing.
 
         `slices`: of the request. `records`: its guarded_records().
         """
-        require_topic(call.caller, raft_group.machine, batch.topic)
-        require_changeable(call.caller, raft_group.machine, batch.topic)
-        place = raft_group.reader.place(batch.topic, batch.partition)
-        header = batch.header
-        body = batch.body  # protobuf makes the bytes object here: ask once
-        check_batch_header(header, body, max_batch_bytes=limits.batch_bytes)
-        _check_sizes(header, limits.record_bytes)
+        request = cls.unopened(batch, call, raft_group, limits)
+        header = request.header
         await slices.spend(_BATCH_US)
-        if is_restricted_in(call.caller, place.topic):
+        if is_restricted_in(call.caller, request.topic):
             await require_job_topics(call.caller, [batch], slices)
-        settings = place.topic.settings
-        limit = settings.max_record_bytes
-        may_be_too_large = limit and (header.codec != batch_pb2.CODEC_NONE or header.body_size > limit)
+        settings, may_be_too_large = request.topic.settings, request._may_be_too_large
         needs_hashes = settings.key_guards and max(records, header.count) <= KEY_HASHES_MAX
-        hashes: tuple[int, ...] = ()
-        key_id = 0
         if may_be_too_large or needs_hashes:
-            contents = await BatchContents.of(header, body, slices)
+            contents = await BatchContents.of(header, request.body, slices)
             if may_be_too_large:
-                await contents.check_record_sizes(limit)
+                await contents.check_record_sizes(settings.max_record_bytes)
             if needs_hashes:
                 await slices.spend(header.count * _HASH_US)
-                key_id = raft_group.encryption.key_id
+                request.key_id = raft_group.encryption.key_id
                 keys = contents.batch.keys(0, header.count)
-                hashes = raft_group.encryption.hashes(keys or [None] * header.count)
-        return cls(place.topic.topic_id, place.number, header, body, hashes, key_id)
+                request.key_hashes = raft_group.encryption.hashes(keys or [None] * header.count)
+        return request
 
 
 def guarded_records(batches: Iterable[service_pb2.TopicBatch], raft_group: RaftGroup) -> int:

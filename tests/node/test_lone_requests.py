@@ -1,0 +1,105 @@
+"""A produce stream's lone request bypasses the tasks; whatever comes between, responses keep their order."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
+from quorumlog.proto.wire.frames import Kind
+from quorumlog.raft.base.errors import Busy, NoSpace
+from tests.support.local_node import batch_of, header_of, until
+from tests.support.raw_wire import RawWire
+
+
+class Producing:
+    """A produce stream on the fast wire."""
+
+    def __init__(self, node, wire):
+        self.node, self.wire = node, wire
+        self.engine = node.engine
+        self.submitted = 0
+        submit = self.engine.submit
+
+        def counted(*arguments):
+            self.submitted += 1
+            submit(*arguments)
+
+        self.engine.submit = counted
+
+    def send(self, correlation, batch=None):
+        batches = [batch or batch_of("orders", [b"%d" % correlation])]
+        request = service_pb2.ProduceRequest(correlation=correlation, batches=batches)
+        self.wire.send(Kind.MESSAGE, 1, request.SerializeToString())
+
+    async def hold(self, *correlations):
+        self.engine.hold()
+        for count, correlation in enumerate(correlations, 1):
+            self.send(correlation)
+            await until(lambda count=count: self.engine.waiting_count == count)
+
+    async def result(self):
+        """Return the next response's correlation, and its offset or the reason of its failure."""
+        frame = await self.wire.read()
+        assert frame.kind == Kind.MESSAGE
+        response = service_pb2.ProduceResponse.FromString(frame.payload)
+        (result,) = response.results
+        return response.correlation, result.failure.reason or result.base_offset
+
+
+@pytest.fixture
+async def stream(start_node):
+    node = await start_node(wire__listen="127.0.0.1:0")
+    await node.create("orders")
+    wire = await RawWire.connect(node.wire.address)
+    wire.begin(1, Method.PRODUCE_STREAM, service_pb2.ProduceRequest(), kind=Kind.OPEN)
+    assert (await wire.read()).kind == Kind.ACCEPTED
+    yield Producing(node, wire)
+    await wire.close()
+
+
+async def test_requests_that_follow_a_lone_one_are_answered_after_it(stream):
+    await stream.hold(1, 2, 3)
+    stream.engine.release()
+    assert [await stream.result() for _ in range(3)] == [(1, 0), (2, 1), (3, 2)]
+    assert stream.submitted == 1
+    stream.send(4)
+    assert await stream.result() == (4, 3)
+    assert stream.submitted == 2
+
+
+async def test_a_lone_request_gets_every_kind_of_refusal_and_the_stream_continues(stream):
+    good = batch_of("orders", [b"x"])
+    for batch, reason in [
+        (batch_of("nowhere", [b"x"]), "UNKNOWN_TOPIC"),
+        (header_of(good, body_crc32c=1), "BAD_CHECKSUM"),
+        (header_of(good, producer_id=77), "UNKNOWN_PRODUCER"),  # by the state machine
+    ]:
+        stream.send(1, batch)
+        assert await stream.result() == (1, reason)
+    stream.engine.failures.append(NoSpace("full"))
+    stream.send(2)
+    assert await stream.result() == (2, "NO_SPACE")
+    stream.engine.failures.append(Busy("the queue is full"))  # the tasks wait for room instead
+    stream.send(3)
+    assert await stream.result() == (3, 0)
+
+
+async def test_a_stream_that_the_client_ends_still_answers_its_lone_request(stream):
+    await stream.hold(1)
+    stream.wire.send(Kind.END, 1)
+    stream.wire.send(Kind.PING, 0)
+    assert (await stream.wire.read()).kind == Kind.PONG
+    stream.engine.release()
+    assert await stream.result() == (1, 0)
+    assert (await stream.wire.read()).kind == Kind.END
+
+
+async def test_a_leader_that_steps_down_answers_its_lone_request_first(stream):
+    await stream.hold(1)
+    stream.engine.follow("n2", "127.0.0.1:1")
+    stream.wire.send(Kind.PING, 0)
+    assert (await stream.wire.read()).kind == Kind.PONG
+    stream.engine.release()
+    assert await stream.result() == (1, 0)
+    assert (await stream.wire.failure()).reason == "NOT_LEADER"

@@ -1,0 +1,136 @@
+"""The common case of one small command, and where it hands over to the general path."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from quorumlog.proto.peer_pb2 import PeerMessage
+from quorumlog.raft.base.proposal import Committed
+from quorumlog.raft.engine.durability import Durability
+from quorumlog.raft.steady import CALM_COUNT, SMALL_BYTES
+from tests.raft.test_membership import settled, up
+from tests.simulation.history import Violation
+from tests.simulation.paths import CountedSteady
+from tests.simulation.script import Cluster
+
+
+def calm(count=3):
+    """Return a cluster in which everything is applied, its leader and its followers."""
+    cluster = Cluster(count, seed=1)
+    cluster.start()
+    leader = settled(cluster)
+    write(cluster, leader)
+    cluster.run_until(cluster.converged)
+    cluster.run(0.6)
+    CountedSteady.counts = Counter()
+    return cluster, leader, [node for node in cluster.nodes.values() if node is not leader]
+
+
+def write(cluster, leader, size=100):
+    outcomes = cluster.propose(leader, size)
+    cluster.run_until(lambda: bool(outcomes), step_s=0.0005)
+    assert isinstance(outcomes[0], Committed)
+    return outcomes[0]
+
+
+@pytest.mark.parametrize("count", [1, 3, 5])
+def test_a_lone_command_takes_the_four_functions(count):
+    cluster, leader, followers = calm(count)
+    for _ in range(5):
+        write(cluster, leader)
+        cluster.run(0.008)
+    counts = CountedSteady.counts
+    assert (counts["propose"], counts["crossed"]) == (5, 0)
+    assert counts["acknowledge"] == 5 * len(followers)
+    cluster.run(0.05)
+    assert cluster.converged()
+    cluster.check()
+
+
+def test_concurrent_commands_keep_their_order_and_share_entries():
+    cluster, leader, _ = calm()
+    burst = [cluster.propose(leader) for _ in range(4)]
+    cluster.run_until(lambda: all(burst))
+    first = burst[0][0].index
+    assert [each.index for (each,) in burst] == [first, first + 1, first + 1, first + 1]
+    burst = [cluster.propose(leader) for _ in range(4)]
+    cluster.run_until(lambda: all(burst))
+    assert [each.index for (each,) in burst] == [first + 2] * 4
+    for _ in range(CALM_COUNT + 1):
+        write(cluster, leader)
+    assert CountedSteady.counts["propose"] == 2
+
+
+def test_a_small_command_does_not_overtake_a_large_one():
+    cluster, leader, _ = calm()
+    large, small = cluster.propose(leader, SMALL_BYTES + 1), cluster.propose(leader)
+    cluster.run_until(lambda: bool(large and small))
+    assert large[0].index <= small[0].index
+
+
+@pytest.mark.parametrize("slow", ["leader", "followers"])
+def test_nothing_is_committed_before_the_leader_and_a_follower_have_synced(slow):
+    cluster, leader, followers = calm()
+    for node in [leader] if slow == "leader" else followers:
+        node.disk_delay = (0.05, 0.05)
+    outcomes = cluster.propose(leader)
+    cluster.run(0.045)
+    assert not outcomes
+    assert up(leader).engine.commit_index < up(leader).log.last_index
+    cluster.run(0.02)
+    assert isinstance(outcomes[0], Committed)
+
+
+def test_a_sync_acknowledges_only_the_entries_that_it_covers():
+    cluster, leader, (quick, slow) = calm()
+    slow.disk_delay = (0.03, 0.03)
+    first, second = write(cluster, leader), write(cluster, leader)
+    cluster.run_until(lambda: up(leader).leader.progress[slow.name].match >= first.index, step_s=0.001)
+    assert up(slow).log.last_index == second.index
+    assert up(leader).leader.progress[slow.name].match == up(slow).log.durable_index == first.index
+    assert quick.running
+
+
+@pytest.mark.parametrize("slow", ["leader", "followers"])
+def test_counting_an_entry_early_stops_the_node(slow, monkeypatch):
+    cluster, leader, followers = calm()
+    for node in [leader] if slow == "leader" else followers:
+        node.disk_delay = (0.5, 0.5)
+    monkeypatch.setattr(Durability, "countable", lambda self, index: index)
+    cluster.propose(leader)
+    with pytest.raises(Violation, match="before it is durable"):
+        cluster.run(0.4)
+
+
+def test_a_follower_that_lacks_an_entry_takes_no_later_one():
+    cluster, leader, (follower, _) = calm()
+    last = up(follower).log.last_index
+    lost = []
+
+    def lose_one(sender, receiver, message: PeerMessage):
+        if receiver == follower.name and message.append_entries.count and not lost:
+            lost.append(message)
+            return True
+        return False
+
+    cluster.intercept = lose_one
+    session = up(follower).peers.sessions[leader.name]
+    write(cluster, leader)
+    write(cluster, leader)
+    cluster.run_until(cluster.converged)
+    assert lost
+    assert up(follower).log.last_index == last + 2
+    assert up(follower).peers.sessions[leader.name] == session  # it asked for the entry, and saw no bad frame
+
+
+def test_a_follower_applies_in_batches_until_a_read_begins():
+    cluster, leader, followers = calm()
+    write(cluster, leader)
+    committed = write(cluster, leader).index - 1
+    follower = max(followers, key=lambda node: up(node).engine.commit_index)
+    assert up(follower).engine.applied_index < up(follower).engine.commit_index == committed
+    follower.loop.call_soon(follower.consensus.catch_up)
+    cluster.run(0.00001)
+    assert up(follower).engine.applied_index == committed
