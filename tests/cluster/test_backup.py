@@ -168,7 +168,8 @@ def test_nodes_that_are_restored_from_different_backups_refuse_each_other(
             producer.send(TOPIC, b"old")
             quorumlog("backup", "create", backups, "--servers", original.bootstrap_servers[0])
             for name in names:
-                quorumlog("restore", backups, "--to", str(cluster[name].data), "--node-id", name)
+                restored = run("restore", backups, "--to", str(cluster[name].data), "--node-id", name)
+                assert f"--node-id {name} --cluster " in restored.stderr  # the suggested `serve` command
     cluster.start("n1", "n2")
     with Client(cluster.bootstrap_servers[:2]) as client, client.producer() as producer:
         assert producer.send(TOPIC, b"new").offset == 1

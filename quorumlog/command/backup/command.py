@@ -244,7 +244,8 @@ def _restore_directory(options: Options) -> int:
         return 1
     if not print_structured(found, options.output):
         say(f"{options.directory}: {_summary(found)}, as of {_time(found)}")
-        note(f"start it: quorumlog serve --data {options.directory} --node-id {options.node_id} ...")
+        identity = f"--node-id {options.node_id} --cluster {found['restored_as']}"
+        note(f"start it: quorumlog serve --data {options.directory} {identity} ...")
     return 0
 
 
