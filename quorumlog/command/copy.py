@@ -130,6 +130,6 @@ def _print_result(copier: Copier, name: str, output: str) -> None:
     say(f"copied {counted(copier.copied, 'record')} to {name}")
     for group, offsets in copier.groups.items():
         places = ", ".join(f"{name}/{number} at {offset}" for number, offset in sorted(offsets.items()))
-        say(f"group {group} goes on in {places}")
+        say(f"group {group} resumes in {places}")
     if shifted := sum(source != target for source, target in copier.positions.values()):
         note(f"note: the source has gaps, so offsets are lower in {counted(shifted, 'partition')}")
