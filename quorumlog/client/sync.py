@@ -64,6 +64,7 @@ from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.options import After, Consistency, End
 from quorumlog.client.consumer.starts import Moment, Start
 from quorumlog.client.producer.deliveries import BatchDelivery, Delivery, OnDelivery
+from quorumlog.client.producer.inbox import Inbox
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.client.producer.partitioner import Partitioner
 from quorumlog.client.producer.producer import AsyncProducer
@@ -97,6 +98,7 @@ class Producer(Surface, Generic[K, V]):
     def __init__(self, thread: LoopThread, producer: AsyncProducer[K, V]) -> None:
         self._thread = thread
         self._producer = producer
+        self._inbox = Inbox(thread, producer)
 
     def __repr__(self) -> str:
         return repr(self._producer).replace(AsyncProducer.__name__, type(self).__name__, 1)
@@ -130,9 +132,11 @@ class Producer(Surface, Generic[K, V]):
         EncodingFailed, or DeliveryTimeout, whose `outcome_unknown` says whether the record may have been
         appended.
         """
-        return self._thread.run(
-            self._producer.send(topic, value, key, headers, partition, timestamp_ms, expected_end)
-        )
+        if expected_end is not None or not self._thread.is_ready:
+            return self._thread.run(
+                self._producer.send(topic, value, key, headers, partition, timestamp_ms, expected_end)
+            )
+        return self._inbox.send(topic, self._producer._checked(value, key, headers, partition, timestamp_ms))
 
     def submit(
         self,
@@ -149,9 +153,14 @@ class Producer(Surface, Generic[K, V]):
         If the delivery fails and nobody has requested its result, flush() or close() raises the error. The
         arguments are those of send(); for `on_delivery`, see client.producer().
         """
-        return self._thread.run(
-            self._producer.submit(topic, value, key, headers, partition, timestamp_ms, on_delivery)
-        )
+        if not self._thread.is_ready:
+            return self._thread.run(
+                self._producer.submit(topic, value, key, headers, partition, timestamp_ms, on_delivery)
+            )
+        if on_delivery is not None:
+            function("on_delivery", on_delivery)
+        record = self._producer._checked(value, key, headers, partition, timestamp_ms)
+        return self._inbox.submit(topic, record, on_delivery)
 
     def send_many(
         self,
@@ -217,6 +226,7 @@ class Producer(Surface, Generic[K, V]):
     @property
     def pending(self) -> int:
         """The number of records that are buffered or in flight."""
+        self._inbox.settle()
         return self._producer.pending
 
 

@@ -90,11 +90,13 @@ class LoopThread:
         # Not Thread.is_alive(): a signal that interrupts that makes a thread that lives look ended.
         self._has_ended = False
         self._loop = asyncio.new_event_loop()
+        self._interrupted: set[_Call[Any]] = set()  # calls that the loop has yet to cancel
         self._thread = threading.Thread(target=self._run, name="quorumlog-client", daemon=True)
         try:
             self._thread.start()
         except RuntimeError as error:  # Python 3.12 and later
             raise ClientClosed("the interpreter is ending: it starts no threads any more") from error
+        self._ident = self._thread.ident
 
     @classmethod
     def shared(cls) -> LoopThread:
@@ -116,6 +118,34 @@ class LoopThread:
     def is_inherited(self) -> bool:
         """True in a child that was forked since: its thread is the parent's."""
         return self._generation != forking.generation()
+
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """The event loop."""
+        return self._loop
+
+    @property
+    def is_ready(self) -> bool:
+        """True if the calling thread may do a call's work itself instead of on the loop.
+
+        False if call() would raise, or if the work could overtake an interrupted call that is still running.
+        """
+        return not self._interrupted and self.may_block
+
+    @property
+    def may_block(self) -> bool:
+        """True if the calling thread can wait for the loop; else call() raises."""
+        return not (
+            self._has_ended
+            or self._generation != forking.generation()
+            or threading.get_ident() == self._ident
+            or sys.is_finalizing()
+        )
+
+    def wait_for(self, ended: threading.Lock) -> None:
+        """Block until the loop releases a lock. Raises ClientClosed if the loop ends first."""
+        while not ended.acquire(timeout=_LOOK_AGAIN_S):
+            self._check_usable()
 
     def run(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:
         """Run a coroutine there and return its result. Ctrl-C cancels it and raises here.
@@ -167,7 +197,7 @@ class LoopThread:
         forking.check_made_here(self._generation, "client")
         if sys.is_finalizing() or self._has_ended:
             raise ClientClosed("the interpreter is ending: use and close clients before")
-        if threading.current_thread() is self._thread:
+        if threading.get_ident() == self._ident:
             raise RuntimeError("the synchronous client was called from its own event loop: use AsyncClient")
 
     def call(self, function: Callable[..., Coroutine[Any, Any, _Result]], *arguments: Any) -> _Result:
@@ -185,9 +215,14 @@ class LoopThread:
             return call.result()
         except BaseException:
             call.interrupted = True  # or it has raised by itself, and nothing is left to cancel
+            self._interrupted.add(call)
             with suppress(RuntimeError):  # the loop is closed
-                self._loop.call_soon_threadsafe(call.cancel)
+                self._loop.call_soon_threadsafe(self._cancel, call)
             raise
+
+    def _cancel(self, call: _Call[Any]) -> None:
+        call.cancel()
+        self._interrupted.discard(call)
 
     def begin(self, coroutine: Coroutine[Any, Any, _Result]) -> concurrent.futures.Future[_Result]:
         """Run a coroutine there, without waiting for it."""

@@ -24,8 +24,14 @@ log = logging.getLogger("quorumlog.client")
 # Beside its bytes a buffered record costs list slots and bytes objects; counted so that a buffer of empty
 # records is bounded too.
 RECORD_OVERHEAD_BYTES = 64
+_HEADER_BYTES = 4  # that a header takes in a batch beside its name and value
 
 _VALUES_MAX: Final = 131_072  # in a batch: a consumer takes 40 bytes for each when it decodes the batch
+
+
+def buffered_size(size: int, headers: Headers) -> int:
+    """Return the buffer space that a record takes whose key, value and headers have `size` bytes."""
+    return size + RECORD_OVERHEAD_BYTES + (len(headers) * _HEADER_BYTES if headers else 0)
 
 
 class State(Enum):

@@ -27,7 +27,7 @@ from quorumlog.client.base.metadata import BatchMetadata
 from quorumlog.client.base.options import check_numbers
 from quorumlog.client.base.retries import MAX_ATTEMPTS_KEPT, Backoff, unique
 from quorumlog.client.connection.link import refusal
-from quorumlog.client.producer.batch import RECORD_OVERHEAD_BYTES, Batch
+from quorumlog.client.producer.batch import RECORD_OVERHEAD_BYTES, Batch, buffered_size
 from quorumlog.client.producer.deliveries import OnDelivery
 from quorumlog.client.producer.partitioner import Partitioner
 from quorumlog.client.producer.stream import Identity, PartitionStream
@@ -45,7 +45,6 @@ REQUEST_BYTES = MIB  # a request takes no further batch above this
 # A body may take 8 MiB at most, and one record of 1 MiB may come on top of what a batch already holds.
 LARGEST_BATCH_BYTES = 4 * MIB
 
-_HEADER_BYTES = 4  # that a header takes in a batch beside its name and value
 MAX_FAILED_KEPT = 10_000  # batches, for a user who never flushes; beyond it only the count goes on
 
 CODECS = {
@@ -188,21 +187,21 @@ class ProducerCore:
         now_s: float,
         expected_end: int | None = None,
         delay_ms: int = 0,
+        size: int = 0,
     ) -> tuple[Batch, int]:
         """Take a record; return its batch and its position there. Raises RecordTooLarge.
 
         `expected_end`: the offset that it must get. `delay_ms`: it is a job that waits for so long. Such a
-        record is a batch of its own.
+        record is a batch of its own. `size`: its buffered_size(), if the caller has called check_size().
         """
-        size = self.check_size(value, key, headers) + RECORD_OVERHEAD_BYTES + len(headers) * _HEADER_BYTES
-        deadline_s = self._deadline_s(now_s)
+        size = size or buffered_size(self.check_size(value, key, headers), headers)
         stream = self._stream(topic, partition)
         is_full = stream.open is not None and stream.open.size + size > self.options.max_batch_size
         is_alone = expected_end is not None or delay_ms > 0
         if is_full or is_alone:
             stream.close_open()
         if stream.open is None:
-            stream.open = self._counted(Batch(topic, partition, deadline_s, self._codec))
+            stream.open = self._counted(Batch(topic, partition, self._deadline_s(now_s), self._codec))
         batch = stream.open
         self.buffered_bytes += size
         position = batch.add(value, key, headers, timestamp_ms, size)
@@ -223,6 +222,15 @@ class ProducerCore:
         )
         stream.closed.append(self._counted(batch))
         self.buffered_bytes += counted
+        return batch
+
+    def failed_batch(self, topic: str, cause: Exception) -> Batch:
+        """Return a failed batch that stands for an accepted record which could not be added."""
+        batch = self._counted(Batch(topic, 0, 0.0, self._codec))
+        batch.count = 1
+        error = errors.OutcomeUnknown(f"the producer failed on a record for {topic}: {cause!r}")
+        error.__cause__ = cause
+        batch.finish(None, error)
         return batch
 
     def next_request(self, now_s: float, timeout_ms: int = 0) -> bytes | None:

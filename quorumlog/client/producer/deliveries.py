@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Generator, Iterable
 from copy import copy
-from typing import Any, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError
 from quorumlog.client.base.loop_thread import LoopThread
@@ -21,6 +21,16 @@ log = logging.getLogger("quorumlog.client")
 OnDelivery: TypeAlias = Callable[[QuorumlogError | None, RecordMetadata], None]
 
 
+class Undrained(Protocol):
+    """What a Delivery refers to until its record is in a batch: the inbox of a blocking producer."""
+
+    done: bool  # always False
+    home: asyncio.AbstractEventLoop
+
+    def drain(self) -> None:
+        """Give each delivery its batch. Only on the loop `home`."""
+
+
 class Delivery:
     """A future for one submitted record. Await it, or call result(), to get its RecordMetadata.
 
@@ -29,7 +39,7 @@ class Delivery:
 
     __slots__ = ("_batch", "_position")
 
-    def __init__(self, batch: Batch, position: int) -> None:
+    def __init__(self, batch: Batch | Undrained, position: int) -> None:
         self._batch = batch
         self._position = position
 
@@ -44,13 +54,23 @@ class Delivery:
         return self._batch.done
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
-        yield from ended(self._batch).__await__()
-        return _outcome(self._batch, 1).record(self._position)
+        yield from self._ended().__await__()
+        return self.result()
 
     def result(self) -> RecordMetadata:
         """Block until the record is acknowledged. On an event loop, await the delivery instead."""
-        _wait(self._batch)
+        if not self._batch.done:
+            LoopThread.shared().call(self._ended)
+        assert isinstance(self._batch, Batch)
         return _outcome(self._batch, 1).record(self._position)
+
+    async def _ended(self) -> None:
+        place = self._batch
+        if not isinstance(place, Batch):
+            _check_home(place.home)
+            place.drain()
+        assert isinstance(self._batch, Batch)
+        await ended(self._batch)
 
 
 class BatchDelivery:
@@ -100,14 +120,19 @@ def _wait(batch: Batch) -> None:
         LoopThread.shared().call(ended, batch)
 
 
+def _check_home(home: object) -> asyncio.AbstractEventLoop:
+    """Return the running loop. Raises ClientClosed if `home` is another one, which would not wake it."""
+    loop = asyncio.get_running_loop()
+    if home is not None and home is not loop:
+        raise ClientClosed("these records were accepted on another event loop: await them there")
+    return loop
+
+
 async def ended(batch: Batch) -> None:
     """Wait until a batch is done, however it ends."""
     if batch.done:
         return
-    loop = asyncio.get_running_loop()
-    if batch.home is not None and batch.home is not loop:  # which would not wake this one
-        raise ClientClosed("these records were accepted on another event loop: await them there")
-    waiter = loop.create_future()
+    waiter = _check_home(batch.home).create_future()
 
     def wake() -> None:
         if not waiter.done():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from threading import RLock
+
 from quorumlog.client.base import errors
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.producer.batch import Batch
@@ -12,7 +14,8 @@ from quorumlog.proto.deadline import Deadline
 class PartitionChoice:
     """One partitioner per topic: the user's, or ours, which keeps records without a key together."""
 
-    def __init__(self, connection: Connection, given: Partitioner | None) -> None:
+    def __init__(self, connection: Connection, given: Partitioner | None, lock: RLock | None = None) -> None:
+        self._lock = lock or RLock()
         self._connection = connection
         self._given = given
         self._partitioners: dict[str, StickyPartitioner | GivenPartitioner] = {}
@@ -38,9 +41,9 @@ class PartitionChoice:
         return partition
 
     def foreseen(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int | None:
-        """Return the same before the record is accepted; None: it is only known then."""
+        """Return the same before the record is accepted; None: it is only known then. For any thread."""
         if partition is None:
-            return self._partitioner(topic).foreseen(key, count)
+            return (self._partitioners.get(topic) or self._partitioner(topic)).foreseen(key, count)
         _check_partition(topic, partition, count)
         return partition
 
@@ -52,8 +55,8 @@ class PartitionChoice:
         found = self._partitioners.get(topic)
         if found is None:
             first = int(self._connection.random() * 1000)
-            found = GivenPartitioner(self._given) if self._given else StickyPartitioner(first)
-            self._partitioners[topic] = found
+            found = GivenPartitioner(self._given, self._lock) if self._given else StickyPartitioner(first)
+            found = self._partitioners.setdefault(topic, found)  # another thread may have been faster
         return found
 
 

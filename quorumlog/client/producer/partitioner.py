@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable
+from threading import RLock
 from typing import TypeAlias
 
 from quorumlog.client.base.errors import UnknownPartition
@@ -40,12 +41,14 @@ def partition_of_key(key: bytes, partitions: int) -> int:
 class GivenPartitioner:
     """The user's own choice."""
 
-    def __init__(self, partitioner: Partitioner) -> None:
+    def __init__(self, partitioner: Partitioner, lock: RLock) -> None:
+        self._lock = lock  # a partitioner need not be thread-safe
         self._partitioner = partitioner
 
     def choose(self, key: bytes | None, partitions: int) -> int:
         """Return the partition. Raises UnknownPartition if the topic does not have it."""
-        chosen = self._partitioner(key, partitions)
+        with self._lock:
+            chosen = self._partitioner(key, partitions)
         try:
             number = operator.index(chosen)
         except TypeError:
