@@ -236,6 +236,16 @@ class LogReader:
             self.report(damage)
             raise
 
+    def read_cached(self, base: int, position: int, size: int) -> bytes | None:
+        """As `read_body`, if that needs no disk access; None otherwise. Raises Damaged."""
+        if base == self._active.base:
+            return self._active.store.file.pread_cached(size, position)
+        segment = self._sealed.if_open(base) if base >= self._bases[0] else None
+        if segment is None:
+            return None
+        self._fences.check(base, "log")
+        return segment.store.file.pread_cached(size, position)
+
     def open_view(self, base: int) -> SealedView:
         """Map a sealed segment's view. Raises Damaged."""
         self._fences.check(base, "view")

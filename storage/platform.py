@@ -41,6 +41,9 @@ class Platform(Protocol):
     def is_linked(self, descriptor: int) -> bool:
         """Return whether the file still has a name."""
 
+    def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
+        """Return that many bytes if the page cache has them; None otherwise."""
+
 
 class Linux:
     """The kernel's own calls."""
@@ -73,6 +76,15 @@ class Linux:
         except OSError:  # there is no /proc
             pass
         return os.fstat(descriptor).st_nlink > 0
+
+    def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
+        """See Platform."""
+        buffer = bytearray(size)
+        try:
+            count = os.preadv(descriptor, (buffer,), position, os.RWF_NOWAIT)
+        except (OSError, AttributeError):  # a miss, or no support: the read that follows reports real errors
+            return None
+        return bytes(buffer) if count == size else None
 
 
 class PlainPosix:
@@ -118,6 +130,10 @@ class PlainPosix:
     def is_linked(self, descriptor: int) -> bool:
         """See Platform."""
         return os.fstat(descriptor).st_nlink > 0
+
+    def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
+        """There is no way to ask."""
+        return None
 
 
 def has_linux_calls() -> bool:

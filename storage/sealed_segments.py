@@ -77,6 +77,11 @@ class SealedSegments:
                     self._insert(segment)
         return segment
 
+    def if_open(self, base: int) -> Segment | None:
+        """Return a segment that needs no opening."""
+        with self._lock:
+            return self._find(base)
+
     def put(self, segment: Segment) -> None:
         """Keep a segment that was the active one until now."""
         with self._lock:

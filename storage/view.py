@@ -95,7 +95,7 @@ class BatchRow(NamedTuple):
         """Return the batch's header as its producer sent it (offset deltas of a cleaned one excepted)."""
         return batch_pb2.BatchHeader(
             encoding=self.encoding,
-            codec=batch_pb2.Codec.Name(self.codec),
+            codec=self.codec,  # type: ignore[arg-type]
             count=self.count,
             span=self.span,
             first_timestamp_ms=self.first_timestamp_ms,

@@ -185,8 +185,9 @@ class ViewSet:
             # Of a further segment, too, a view returns at least one batch: it must fit here.
             if not rows or (located and rows[0].body_size > room):
                 break
-            located.extend((base, row) for row in rows)
-            room -= sum(row.body_size for row in rows)
+            for row in rows:
+                located.append((base, row))
+                room -= row.body_size
             offset = rows[-1].next_offset
             if room <= 0 or (end_offset is not None and offset >= end_offset):
                 break

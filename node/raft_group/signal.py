@@ -7,6 +7,11 @@ that happens between looking and waiting is missed, because all of it is on one 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from typing import TypeAlias
+
+# Does a waiter's work without waking it, and must not raise. False: the waiter has to be woken.
+Serve: TypeAlias = Callable[[], bool]
 
 
 class Signal:
@@ -14,7 +19,7 @@ class Signal:
 
     def __init__(self) -> None:
         self.count = 0
-        self._waiters: dict[asyncio.Future[None], None] = {}  # in the order in which they came
+        self._waiters: dict[asyncio.Future[None], Serve | None] = {}  # in the order in which they came
 
     @property
     def is_awaited(self) -> bool:
@@ -22,21 +27,25 @@ class Signal:
         return bool(self._waiters)
 
     def fire(self) -> None:
-        """Wake all waiters."""
+        """Wake all waiters, except those that are served in their place."""
         self.count += 1
         if not self._waiters:
             return
         waiters, self._waiters = self._waiters, {}
-        for waiter in waiters:
-            if not waiter.done():
+        for waiter, serve in waiters.items():
+            if waiter.done():
+                continue
+            if serve is not None and serve():
+                self._waiters[waiter] = serve
+            else:
                 waiter.set_result(None)
 
-    async def wait(self, seen: int, timeout_s: float | None = None) -> bool:
+    async def wait(self, seen: int, timeout_s: float | None = None, serve: Serve | None = None) -> bool:
         """Return True once `count` differs from `seen`, False when the time is up first."""
         if self.count != seen:
             return True
         waiter = asyncio.get_running_loop().create_future()
-        self._waiters[waiter] = None
+        self._waiters[waiter] = serve
         try:
             if timeout_s is None:  # most wait so: a timeout that never ends is no small part of a wake-up
                 await waiter

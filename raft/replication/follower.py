@@ -54,7 +54,7 @@ class Follower:
         self._alarms = site.alarms
         self._message = PeerMessage()  # reused: building one costs more than filling it in
         self._answer_part = self._message.append_reply
-        self._said_awaited = False  # in the newest reply
+        self.said_awaited = False  # in the newest reply
         self.claim: Claim | None = None
 
     def forget_claim(self) -> None:
@@ -142,7 +142,7 @@ class Follower:
     def await_commit(self) -> None:
         """A caller has begun to wait here: tell the leader now, and not with the next reply."""
         claim = self.claim
-        if claim is not None and self.is_current(claim) and not self._said_awaited:
+        if claim is not None and self.is_current(claim) and not self.said_awaited:
             self._answer(claim, 0)
 
     def is_current(self, claim: Claim) -> bool:
@@ -165,14 +165,13 @@ class Follower:
         index = max(claim.answered, self._durability.countable(claim.index))
         self.acknowledge(claim, index, term_or_none(self._journal, index) or 0, round_number)
 
-    def acknowledge(self, claim: Claim, index: int, entry_term: int, round_number: int = 0) -> bool:
-        """Claim the entries up to `index`. True: the reply says that readers wait here."""
+    def acknowledge(self, claim: Claim, index: int, entry_term: int, round_number: int = 0) -> None:
+        """Claim the entries up to `index`, which are durable."""
         if index > claim.answered:
             assert index <= claim.index, f"entry {index} is not known to be the leader's"
             self._durability.check(index)
             claim.answered = index
         self._reply(claim.leader_id, _MATCHED, index, round_number, entry_term)
-        return self._said_awaited
 
     def _reply(
         self, peer_id: str, outcome: AppendReply.Outcome, index: int, round_number: int, entry_term: int = 0
@@ -180,7 +179,7 @@ class Follower:
         reply, site = self._answer_part, self._site
         reply.outcome, reply.index, reply.round, reply.entry_term = outcome, index, round_number, entry_term
         reply.voter, reply.synced_index = self._hard_state.voter, site.log.durable_index
-        reply.awaited = self._said_awaited = self._is_awaited()
+        reply.awaited = self.said_awaited = self._is_awaited()
         reply.clock_ms = self._wall_clock_ms()
         reply.lacks_files = site.lacks_files or site.lacks_archive_files
         self._message.term = self._engine.term

@@ -42,16 +42,11 @@ class Callers:
         self._sessions = sessions
         self._guard = guard
         self._happened = happened
-        self._looks: list[Callable[[], None]] = []
-
-    @property
-    def are_waiting(self) -> bool:
-        """Does any of them wait until a condition holds?"""
-        return bool(self._looks)
+        self.waiting: list[Callable[[], None]] = []  # one look for each caller in `until`
 
     def look(self) -> None:
         """Look whether the conditions hold now."""
-        for look in list(self._looks):
+        for look in list(self.waiting):
             look()
 
     def begin(self, ask: Callable[[Callable[[Any], None]], object]) -> asyncio.Future[Any]:
@@ -87,10 +82,10 @@ class Callers:
             if condition() and not reached.done():
                 reached.set_result(None)
 
-        self._looks.append(look)
+        self.waiting.append(look)
         self._happened(self._replica.follower.await_commit)
         try:
             async with asyncio.timeout_at(deadline):
                 await reached
         finally:
-            self._looks.remove(look)
+            self.waiting.remove(look)

@@ -15,6 +15,7 @@ from quorumlog.node.service import response_budget as outbound_module
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.token import NO_TOKEN, Token
+from quorumlog.storage.files import OsFile
 from tests.node.conftest import StartNode
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, until
 from tests.support.tokens import raft_index_of
@@ -90,6 +91,19 @@ async def test_fetch_reads_over_other_partitions_and_segments(start_node: StartN
     assert values_in(response) == expected[::2]
     assert values_in(await node.fetch("orders", 3, partition=1)) == expected[7::2]
     assert len(node.engine.log.segments) > 4
+
+
+@pytest.mark.parametrize("is_cached", [True, False])
+async def test_only_a_read_that_would_wait_for_the_disk_takes_a_thread(start_node, monkeypatch, is_cached):
+    node = await start_node(log__segment_entries="4")
+    await node.create("orders")
+    values = await fill(node, 10)
+    monkeypatch.setattr(OsFile, "pread_cached", OsFile.pread if is_cached else lambda *_: None)
+    executor, submitted = node.raft_group.executor, []
+    submit = executor.submit
+    monkeypatch.setattr(executor, "submit", lambda *work: submitted.append(work) or submit(*work))
+    assert values_in(await node.fetch("orders", 0, max_bytes=1)) == values[:1]
+    assert len(submitted) == (0 if is_cached else 1)
 
 
 async def test_many_small_batches_take_several_messages(
@@ -251,7 +265,7 @@ async def test_all_who_follow_get_the_same_bytes_which_are_read_once(
     assert len(served) == 1
     for stream in streams:
         stream.cancel()
-    await until(lambda: not tails.is_awaited)
+    await until(lambda: not tails.is_awaited())
 
 
 async def test_what_is_kept_for_others_is_given_only_where_it_is_the_answer(node: LocalNode) -> None:

@@ -1,13 +1,20 @@
-"""A produce stream's lone request bypasses the tasks; whatever comes between, responses keep their order."""
+"""A produce stream's lone request bypasses the tasks; whatever comes between, responses keep their order.
+
+A reader at the tail is served without its task, too.
+"""
 
 from __future__ import annotations
 
 import pytest
 
+from quorumlog.node.security import grants
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import Kind
 from quorumlog.raft.base.errors import Busy, NoSpace
+from tests.node.test_access import shown_by, tls_settings
+from tests.node.test_consume import values_in
+from tests.support.certificates import TestAuthority, dialling
 from tests.support.local_node import batch_of, header_of, until
 from tests.support.raw_wire import RawWire
 
@@ -103,3 +110,57 @@ async def test_a_leader_that_steps_down_answers_its_lone_request_first(stream):
     stream.engine.release()
     assert await stream.result() == (1, 0)
     assert (await stream.wire.failure()).reason == "NOT_LEADER"
+
+
+async def follow(node, wire, number=2):
+    wire.begin(number, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+    assert (await wire.read()).kind == Kind.ACCEPTED
+    await until(node.raft_group.tails.is_awaited)
+
+
+async def next_values(wire):
+    return values_in(service_pb2.FetchResponse.FromString((await wire.read()).payload))
+
+
+async def test_a_reader_at_the_tail_gets_each_batch_once_whether_it_is_woken_or_not(stream):
+    node, wire = stream.node, stream.wire
+    await follow(node, wire)
+    (signal,) = node.raft_group.tails._signals.values()
+    waiters = list(signal._waiters)
+    for value in (b"a", b"b"):
+        await node.produce(batch_of("orders", [value]))
+        assert await next_values(wire) == [value]
+    assert list(signal._waiters) == waiters  # it has slept on
+    for value in (bytes(200_000), b"c"):
+        await node.produce(batch_of("orders", [value]))
+        assert await next_values(wire) == [value]
+    await node.topics.DeleteTopic(service_pb2.DeleteTopicRequest(name="orders"))
+    assert (await wire.failure()).reason == "UNKNOWN_TOPIC"
+
+
+async def test_a_revoked_grant_stops_lone_requests_and_readers_at_the_tail(start_node, tmp_path, monkeypatch):
+    monkeypatch.setattr(grants, "_LOOK_AGAIN_S", 0.0)
+    authority, table = TestAuthority(tmp_path), tmp_path / "grants.toml"
+    admin = '[[grant]]\nclients = ["admin"]\nroles = ["admin", "produce", "consume"]\n'
+    table.write_text(admin + '[[grant]]\nclients = ["shop"]\nroles = ["produce", "consume"]\n')
+    settings = tls_settings(authority, "n1", authorization__grants=str(table), wire__listen="127.0.0.1:0")
+    node = await start_node("n1", tls=authority.client("admin"), **settings)
+    await node.create("orders")
+    writer, reader = [
+        await RawWire.connect(node.wire.address, dialling(shown_by(authority, "shop"))) for _ in "wr"
+    ]
+    writer.begin(1, Method.PRODUCE_STREAM, service_pb2.ProduceRequest(), kind=Kind.OPEN)
+    assert (await writer.read()).kind == Kind.ACCEPTED
+    await follow(node, reader)
+    stream = Producing(node, writer)
+    stream.send(1)
+    assert (await stream.result(), await next_values(reader), stream.submitted) == ((1, 0), [b"1"], 1)
+
+    (tmp_path / "new.toml").write_text(admin)
+    (tmp_path / "new.toml").replace(table)
+    stream.send(2)
+    assert await stream.result() == (2, "PERMISSION_DENIED")
+    await node.produce(batch_of("orders", [b"secret"]))
+    assert (await reader.failure()).reason == "PERMISSION_DENIED"
+    await writer.close()
+    await reader.close()

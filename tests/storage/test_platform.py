@@ -38,6 +38,20 @@ def test_buffers_are_written_one_after_another(file: OsFile) -> None:
     assert file.pread(100, 0) == bytes(5) + b"onetwo"
 
 
+def test_a_file_that_is_deleted_or_replaced_is_not_linked(file, tmp_path):
+    (tmp_path / "file").rename(tmp_path / "moved (deleted)")
+    assert file.is_linked()
+    (tmp_path / "other").touch()
+    (tmp_path / "other").replace(tmp_path / "moved (deleted)")
+    assert not file.is_linked()
+
+
+def test_a_cached_read_is_whole_or_nothing(file):
+    file.pwritev([b"cached"], 0)
+    assert file.pread_cached(6, 0) in (b"cached", None)
+    assert file.pread_cached(7, 0) is None
+
+
 def test_space_is_allocated_behind_the_existing_bytes(file: OsFile, tmp_path: Path) -> None:
     file.pwritev([b"kept"], 0)
     file.allocate(4, 3 << 20)

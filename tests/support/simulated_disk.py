@@ -537,6 +537,10 @@ class SimulatedFile:
         self._disk.call("size", self._path)
         return self._inode.size
 
+    def pread_cached(self, size: int, position: int) -> bytes | None:
+        """See storage.files: always a miss, so that every read can meet a fault."""
+        return None
+
     def is_linked(self) -> bool:
         """See storage.files."""
         return self._disk.names.get(self._inode.path) is self._inode
