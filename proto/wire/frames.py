@@ -71,7 +71,7 @@ class Splitter:
             if len(self._rest) < self._needed:
                 return []
             data, self._rest = memoryview(self._rest), bytearray()  # a large frame is copied once
-        frames = []
+        frames: list[Frame] = []
         at, end = 0, len(data)
         self._needed = HEADER.size
         while end - at >= HEADER.size:
@@ -82,7 +82,7 @@ class Splitter:
             if begin + size > end:
                 self._needed = HEADER.size + size
                 break
-            frames.append(Frame(kind, call, bytes(data[begin : begin + size])))
+            frames.append(tuple.__new__(Frame, (kind, call, bytes(data[begin : begin + size]))))
             at = begin + size
         if at < end:
             self._rest += data[at:]

@@ -102,7 +102,7 @@ class Endpoints:
         known = self._table.get(address)
         if known is None and len(self._table) < MAX_ENDPOINTS:
             known = self._table[address] = Endpoint(address)
-        if known is not None and node_id:
+        if known is not None and node_id and known.node_id != node_id:
             for other in self._table.values():
                 if other.node_id == node_id:
                     other.node_id = ""  # it has another address now
@@ -110,7 +110,8 @@ class Endpoints:
 
     def leads(self, address: str, node_id: str = "") -> None:
         """Take note that a node named this one as the leader, or that it said so itself."""
-        self.learn(address, node_id)
+        if node_id or address not in self._table:
+            self.learn(address, node_id)
         self.leader = address if address in self._table else None
 
     def leads_not(self, address: str) -> None:

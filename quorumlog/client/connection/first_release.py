@@ -34,7 +34,7 @@ _INDEX_FIELDS: Final[dict[type, str]] = {
 
 def add_min_raft_index(request: Any) -> None:
     """Repeat the tokens of a read as `min_raft_index`. Any node may receive the request."""
-    if type(request) in _READS:
+    if type(request) in _READS and (request.after or request.min_raft_index):
         request.min_raft_index = max((int(Token(each)) for each in request.after), default=0)
 
 

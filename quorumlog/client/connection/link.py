@@ -43,6 +43,10 @@ class ResponseStream(Protocol):
     def cancel(self) -> None:
         """End the stream; again and again does no harm."""
 
+    def offer_to(self, take: Callable[[Any], bool]) -> None:
+        """While read() waits, offer each response to `take` first; True: it took it. A link need not."""
+        return
+
 
 class ProduceStream(ResponseStream, Protocol):
     """Produce requests one way, their responses in the same order the other way.

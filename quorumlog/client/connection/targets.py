@@ -24,17 +24,14 @@ class Targets:
     A leader may be slow, not gone: as long as the others name it, its answer is awaited and they are asked
     again.
 
-    With `node` it is that one alone. With `leader_by` the leader comes first, and the others are asked for
+    With `leader_by` the leader comes first, and the others are asked for
     it (or to forward, with the route "any"). `spread` turns the order, so that readers do not all begin
     with the same node.
     """
 
-    def __init__(
-        self, endpoints: Endpoints, *, node: str = "", leader_by: Route | None = None, spread: int = 0
-    ) -> None:
+    def __init__(self, endpoints: Endpoints, *, leader_by: Route | None = None, spread: int = 0) -> None:
         """`leader_by`: None for reads, which any node answers; else how the leader is found."""
         self._endpoints = endpoints
-        self._node = node
         self._leader_by = leader_by
         self._spread = spread
         self._asked: dict[str, float] = {}  # address -> from when on it may be asked again
@@ -71,8 +68,6 @@ class Targets:
 
     def _next(self) -> Target | None:
         now_s = time.monotonic()
-        if self._node:
-            return None if self._asked else Target(self._node)
         if self._leader_by is not None:
             target = self._endpoints.for_write(now_s, self._leader_by)
             if self._may_ask(target.address, now_s):
@@ -140,7 +135,8 @@ async def first_answer(
     finally:
         for task in running:
             task.cancel()
-        await asyncio.gather(*running, return_exceptions=True)
+        if running:
+            await asyncio.gather(*running, return_exceptions=True)
 
 
 def _refusal(task: asyncio.Task[_Answer]) -> QuorumlogError | None:

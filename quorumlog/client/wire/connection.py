@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import threading
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -20,9 +22,23 @@ from quorumlog.proto.wire.stream import Stream, StreamEnded
 # given up after that one: as over gRPC.
 _ASK_S: Final = 2.0
 _SILENT_S: Final = 5.0
+_READ_BYTES: Final = 256 * 1024  # as much as asyncio reads at once
 
 
-class ClientConnection(WireConnection):
+class _Scratch(threading.local):
+    """A thread's buffer for reads. The connections share it: each read is copied out before the next one.
+
+    Without one asyncio allocates 256 KiB for each read, which malloc often maps and unmaps each time.
+    """
+
+    def __init__(self) -> None:
+        self.view = memoryview(bytearray(_READ_BYTES))
+
+
+_scratch = _Scratch()
+
+
+class ClientConnection(WireConnection, asyncio.BufferedProtocol):
     """See the module. `ended` is called once, with itself."""
 
     def __init__(self, address: str, hello: bytes, ended: Callable[[ClientConnection], None]) -> None:
@@ -32,8 +48,12 @@ class ClientConnection(WireConnection):
         self.leader: Leader | None = None  # as the node said last
         self._hello = hello
         self._tell_end = ended
+        self._loop = asyncio.get_running_loop()
         self._numbers = 0
         self._calls: dict[int, asyncio.Future[bytes]] = {}
+        self._deadlines_s: dict[int, float] = {}  # of the calls
+        self._expiry: asyncio.TimerHandle | None = None  # one for all calls: a timer for each costs more
+        self._expiry_s = math.inf  # when it rings
         self._streams: dict[int, ClientStream] = {}
         self._heard_s = 0.0
         self._watch: asyncio.TimerHandle | None = None
@@ -61,12 +81,13 @@ class ClientConnection(WireConnection):
 
     async def call(self, method: int, request: bytes, timeout_s: float, *, no_forward: bool) -> bytes:
         """Return the response. Raises QuorumlogError."""
-        loop = asyncio.get_running_loop()
         number = self._next_number()
-        answered = self._calls[number] = loop.create_future()
+        answered = self._calls[number] = self._loop.create_future()
         self.send(Kind.CALL, number, _request(method, request, timeout_s, no_forward=no_forward))
         self._keep_watch()
-        expiry = loop.call_later(timeout_s, self._expire, number)
+        deadline_s = self._deadlines_s[number] = self._loop.time() + timeout_s
+        if deadline_s < self._expiry_s:
+            self._expire_at(deadline_s)
         try:
             response: bytes = await answered
             return response
@@ -74,8 +95,7 @@ class ClientConnection(WireConnection):
             self.send(Kind.CANCEL, number)
             raise
         finally:
-            expiry.cancel()
-            self._calls.pop(number, None)
+            del self._calls[number], self._deadlines_s[number]
 
     def open(
         self, method: int, request: bytes, decode: Callable[[bytes], Any], *, no_forward: bool
@@ -102,12 +122,12 @@ class ClientConnection(WireConnection):
     def received(self, frame: Frame) -> None:
         """See WireConnection."""
         kind, number, payload = frame
-        if kind == Kind.RESPONSE:
-            if (answered := self._calls.get(number)) is not None and not answered.done():
-                answered.set_result(payload)
-        elif kind == Kind.MESSAGE:
+        if kind == Kind.MESSAGE:
             if (stream := self._streams.get(number)) is not None:
                 stream.arrived(payload)
+        elif kind == Kind.RESPONSE:
+            if (answered := self._calls.get(number)) is not None and not answered.done():
+                answered.set_result(payload)
         elif kind == Kind.ROOM:
             if (stream := self._streams.get(number)) is not None:
                 stream.stream.granted(*ROOM.unpack(payload))
@@ -128,10 +148,18 @@ class ClientConnection(WireConnection):
         elif kind != Kind.PONG:
             raise BadFrame(f"kind {kind}")
 
-    def data_received(self, data: bytes) -> None:
+    def get_buffer(self, sizehint: int) -> memoryview:
         """See asyncio."""
-        self._heard_s = asyncio.get_running_loop().time()
-        super().data_received(data)
+        return _scratch.view
+
+    def buffer_updated(self, nbytes: int) -> None:
+        """See asyncio."""
+        self.data_received(_scratch.view[:nbytes])  # type: ignore[arg-type] # the splitter takes a view
+
+    def data_received(self, data: bytes) -> None:
+        """See asyncio. uvloop calls this instead of the two methods above."""
+        self._heard_s = self._loop.time()
+        WireConnection.data_received(self, data)
 
     def lost(self, why: str) -> None:
         """See WireConnection."""
@@ -139,8 +167,9 @@ class ClientConnection(WireConnection):
         if not self._welcome.done():
             self._welcome.set_exception(ConnectionError(why))
             self._welcome.exception()  # whoever dialled may have given up
-        if self._watch is not None:
-            self._watch.cancel()
+        for timer in (self._watch, self._expiry):
+            if timer is not None:
+                timer.cancel()
         self._end_all(self._why)
         self._tell_end(self)
         self.ended.set_result(None)
@@ -166,12 +195,24 @@ class ClientConnection(WireConnection):
         for stream in streams.values():
             stream.end(why)
 
-    def _expire(self, number: int) -> None:
-        answered = self._calls.get(number)
-        if answered is not None and not answered.done():
-            self.send(Kind.CANCEL, number)
-            cause = "no answer in time"
-            answered.set_exception(errors.Timeout(cause, attempts=[Attempt(self.address, cause)]))
+    def _expire_at(self, deadline_s: float) -> None:
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expiry, self._expiry_s = self._loop.call_at(deadline_s, self._expire), deadline_s
+
+    def _expire(self) -> None:
+        """End the calls whose time is up, and set the timer for the next one."""
+        now_s, next_s = max(self._loop.time(), self._expiry_s), math.inf  # a timer may ring a little early
+        self._expiry, self._expiry_s = None, math.inf
+        for number, deadline_s in self._deadlines_s.items():
+            if deadline_s > now_s:
+                next_s = min(next_s, deadline_s)
+            elif not (answered := self._calls[number]).done():
+                self.send(Kind.CANCEL, number)
+                cause = "no answer in time"
+                answered.set_exception(errors.Timeout(cause, attempts=[Attempt(self.address, cause)]))
+        if next_s < math.inf:
+            self._expire_at(next_s)
 
     def _next_number(self) -> int:
         self._numbers = self._numbers % (2**32 - 1) + 1
@@ -223,6 +264,17 @@ class ClientStream(ProduceStream):
         message = await self.stream.read()
         return None if message is None else self._decode(message)
 
+    def offer_to(self, take: Callable[[Any], bool]) -> None:
+        """See ResponseStream."""
+
+        def offer(message: bytes) -> bool:
+            try:
+                return take(self._decode(message))
+            except Exception:  # noqa: BLE001 - the reader gets the message, and meets the error itself
+                return False
+
+        self.stream.offer = offer
+
     async def write(self, request: bytes) -> bool:
         """See ProduceStream."""
         try:
@@ -255,7 +307,8 @@ class ClientStream(ProduceStream):
 
     def arrived(self, message: bytes) -> None:
         """A message has come."""
-        self.decided(is_accepted=True)
+        if self._is_accepted is None:
+            self.decided(is_accepted=True)
         self.stream.arrived(message)
 
     def end(self, why: QuorumlogError | None) -> None:

@@ -236,6 +236,7 @@ class LateStream(ProduceStream):
 
     def __init__(self, address: str, choosing: Coroutine[None, None, ProduceStream]) -> None:
         self._address = address
+        self._stream: ProduceStream | None = None  # once it is chosen
         self._choosing: asyncio.Task[ProduceStream] = asyncio.get_running_loop().create_task(choosing)
 
     async def accepted(self) -> bool:
@@ -246,6 +247,11 @@ class LateStream(ProduceStream):
         """See ResponseStream."""
         return await (await self._chosen()).read()
 
+    def offer_to(self, take: Callable[[Any], bool]) -> None:
+        """See ResponseStream."""
+        if (chosen := self._ready()) is not None:
+            chosen.offer_to(take)
+
     async def write(self, request: bytes) -> bool:
         """See ProduceStream."""
         return await (await self._chosen()).write(request)
@@ -253,8 +259,8 @@ class LateStream(ProduceStream):
     @property
     def is_free(self) -> bool:
         """See ProduceStream."""
-        chosen = self._choosing
-        return chosen.done() and not chosen.cancelled() and not chosen.exception() and chosen.result().is_free
+        chosen = self._ready()
+        return chosen is not None and chosen.is_free
 
     def put(self, request: bytes) -> None:
         """See ProduceStream."""
@@ -272,6 +278,12 @@ class LateStream(ProduceStream):
             and self._choosing.exception() is None
         ):
             self._choosing.result().cancel()
+
+    def _ready(self) -> ProduceStream | None:
+        choosing = self._choosing
+        if self._stream is None and choosing.done() and not choosing.cancelled() and not choosing.exception():
+            self._stream = choosing.result()
+        return self._stream
 
     async def _chosen(self) -> ProduceStream:
         if not self._choosing.done():
