@@ -189,6 +189,26 @@ def encode_columns(
     return _seal(body, count, first, timestamps_ms[-1], codec, max_batch_bytes)
 
 
+def encode_record(
+    value: bytes | None,
+    key: bytes | None,
+    headers: Sequence[Header],
+    timestamp_ms: int,
+    codec: batch_pb2.Codec = batch_pb2.CODEC_NONE,
+) -> tuple[batch_pb2.BatchHeader, bytes]:
+    """Return what encode_columns() returns for a single record, with less work."""
+    body = batch_pb2.BatchBody()
+    body.values.append(value or b"")
+    if value is None:
+        body.null_values.append(0)
+    if key is not None:
+        body.keys.append(key)
+    if headers:
+        names, contents = zip(*headers)  # noqa: B905 - they are pairs
+        body.headers.add(names=names, values=contents)
+    return _seal(body, 1, timestamp_ms, timestamp_ms, codec, BATCH_BYTES_MAX)
+
+
 def _without_nulls(column: Sequence[bytes | None], nulls: MutableSequence[int]) -> Sequence[bytes]:
     """Return the column with empty values for nulls, whose positions go into `nulls`."""
     if None not in column:

@@ -9,16 +9,19 @@ batch ends with its body, in field 4:
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from typing import Final, TypeAlias
 
 from quorumlog.proto.batch_pb2 import BatchHeader
 from quorumlog.proto.service_pb2 import BatchTrace, FetchedBatch, FetchResponse, ProduceRequest, TopicBatch
 
 _BATCHES_TAG = b"\x0a"  # field 1, length-delimited
+_HEADER_TAG = b"\x1a"  # field 3 of a TopicBatch, length-delimited
 _BODY_TAG = b"\x22"  # field 4, length-delimited
 TRACES_TAG: Final = b"\x7a"  # field 15, length-delimited: how a ProduceRequest begins that has traces
 
 _VARINT_BITS = 64
+_SMALL: Final = {value: bytes((value,)) for value in range(0x80)}
 
 Pieces: TypeAlias = tuple[bytes, ...]
 
@@ -27,8 +30,16 @@ def topic_batch(
     topic: str, partition: int, header: BatchHeader, body: bytes, expected_end: int | None = None
 ) -> Pieces:
     """Return a batch of a ProduceRequest in pieces."""
-    others = TopicBatch(topic=topic, partition=partition, header=header, expected_end=expected_end)
-    return _batch(others, body)
+    packed = header.SerializeToString()  # as an argument of TopicBatch it would be copied first
+    head = b"".join((_addressed(topic, partition), _HEADER_TAG, varint(len(packed)), packed))
+    if expected_end is not None:
+        head += TopicBatch(expected_end=expected_end).SerializeToString()
+    return _batch(head, body)
+
+
+@lru_cache(maxsize=1024)
+def _addressed(topic: str, partition: int) -> bytes:
+    return TopicBatch(topic=topic, partition=partition).SerializeToString()
 
 
 def produce_request(
@@ -42,7 +53,8 @@ def produce_request(
 
 def fetched_batch(base_offset: int, append_time_ms: int, header: BatchHeader, body: bytes) -> Pieces:
     """Return a batch of a FetchResponse in pieces."""
-    return _batch(FetchedBatch(base_offset=base_offset, append_time_ms=append_time_ms, header=header), body)
+    others = FetchedBatch(base_offset=base_offset, append_time_ms=append_time_ms, header=header)
+    return _batch(others.SerializeToString(), body)
 
 
 def fetch_response(batches: Iterable[bytes], others: FetchResponse) -> bytes:
@@ -50,14 +62,16 @@ def fetch_response(batches: Iterable[bytes], others: FetchResponse) -> bytes:
     return b"".join((*batches, others.SerializeToString()))
 
 
-def _batch(others: TopicBatch | FetchedBatch, body: bytes) -> Pieces:
-    head, body_size = others.SerializeToString(), varint(len(body))
+def _batch(head: bytes, body: bytes) -> Pieces:
+    body_size = varint(len(body))
     size = len(head) + len(_BODY_TAG) + len(body_size) + len(body)
     return _BATCHES_TAG, varint(size), head, _BODY_TAG, body_size, body
 
 
 def varint(value: int) -> bytes:
     """Return an unsigned number as a varint: seven bits a byte, the lowest first."""
+    if value < 0x4000:  # most sizes
+        return _SMALL[value] if value < 0x80 else bytes((value & 0x7F | 0x80, value >> 7))
     out = bytearray()
     while value > 0x7F:
         out.append(value & 0x7F | 0x80)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -16,6 +17,7 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.loop_thread import LoopThread
 from tests.client.conftest import addresses
 from tests.support.fake_node import FakeCluster, Fault
+from tests.support.held_loop import loop_held
 from tests.support.interruptions import Interruption, interrupted
 from tests.support.waiting import UNIT_S
 
@@ -29,25 +31,6 @@ def client(distant: FakeCluster) -> Iterator[Client]:
 def values(client: Client, topic: str = "one") -> list[Any]:
     with client.consumer(topic, end="latest") as consumer:
         return [record.value for record in consumer]
-
-
-@contextmanager
-def loop_held() -> Iterator[None]:
-    """Block the clients' event loop, so that only what needs no loop can return."""
-    holding, released = threading.Event(), threading.Event()
-    in_time: list[bool] = []
-
-    def hold() -> None:
-        holding.set()
-        in_time.append(released.wait(5 * UNIT_S))
-
-    LoopThread.shared().call_soon(hold)
-    holding.wait()
-    try:
-        yield
-        assert not in_time, "a call has waited for the loop"
-    finally:
-        released.set()
 
 
 def test_submit_needs_no_loop_and_wakes_it_once(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,6 +116,9 @@ def test_an_interrupted_submit_delivers_its_record_or_never_accepted_it(client: 
     with client.producer() as producer:
         producer.send("one", b"-1")
         for at in itertools.takewhile(lambda _: len(returned) < 3, itertools.count()):
+            for _ in range(1000):  # until the next record has to wake the loop
+                if producer._inbox._is_polled:
+                    LoopThread.shared().call(asyncio.sleep, 0.001)
             with suppress(Interruption):
                 interrupted(lambda: producer.submit("one", b"%d" % (2 * at)), at)  # noqa: B023
                 returned.append(2 * at)

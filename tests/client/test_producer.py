@@ -414,13 +414,13 @@ async def test_a_cancelled_delivery_leaves_nothing_behind(cluster: FakeCluster) 
     async with AsyncClient(addresses(cluster)) as client:
         producer = await full(cluster, client)
         (batch,) = producer._core.batches()
-        before = len(batch.on_done)
+        before = len(batch.waiters)
         for _ in range(10):
             asking = asyncio.create_task(producer.flush())
             await asyncio.sleep(0)
             asking.cancel()
             await asyncio.wait((asking,))
-        assert len(batch.on_done) == before
+        assert len(batch.waiters) == before
         await producer._stop()
 
 

@@ -141,6 +141,13 @@ def header_pairs(headers: object) -> Headers:
     """Return headers as pairs of a name and bytes, in order. Raises WrongType, InvalidRequest."""
     if not headers:
         return ()
+    if type(headers) is dict and len(headers) <= HEADERS_MAX:  # the usual headers need no conversion
+        usual = tuple(headers.items())
+        for name, value in usual:
+            if type(name) is not str or type(value) is not bytes or not name.isascii():
+                break
+        else:
+            return usual
     given = headers.items() if isinstance(headers, Mapping) else headers
     if not isinstance(given, Iterable):
         raise WrongType(f"headers: expected a mapping or (name, bytes) pairs, got {shown(headers)}")

@@ -7,13 +7,13 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from quorumlog.client.base.arguments import Headers, content
 from quorumlog.client.base.errors import QuorumlogError, RecordTooLarge, WrongType
-from quorumlog.client.base.metadata import BatchMetadata
+from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.proto import batch_pb2
-from quorumlog.proto.batch import encode_columns, encode_values
+from quorumlog.proto.batch import encode_columns, encode_record, encode_values
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, TRACE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -43,38 +43,50 @@ class State(Enum):
     DONE = "done"  # acknowledged or failed
 
 
+class Waiter(Protocol):
+    """A caller that waits for a record, such as an asyncio.Future."""
+
+    def done(self) -> bool:
+        """Say whether it has stopped waiting."""
+
+    def set_result(self, outcome: RecordMetadata | Batch, /) -> None:
+        """Wake it with the record's batch, which is done, or with the position of a lone record."""
+
+
 class Batch:
     """Records of one partition that share one fate.
 
     - Records are added only before it is sealed; sealed bytes never change, whatever is re-sent.
     - `ambiguous` once an attempt ended without saying whether it was applied.
-    - It is done once, with a result or an error; `on_done` callbacks run then.
+    - It is done once, with a result or an error; then `on_done` callbacks run and `waiters` wake.
     """
 
     __slots__ = (
-        "_body",
         "_header",
         "_headers",
         "_keys",
         "_timestamps",
         "_values",
         "ambiguous",
+        "body",
         "codec",
         "count",
         "deadline_s",
         "delay_ms",
+        "done",
         "error",
         "expected_end",
+        "first",
         "home",
         "on_done",
         "partition",
-        "result",
         "sequence",
         "size",
         "span",
         "state",
         "told",
         "topic",
+        "waiters",
     )
 
     def __init__(self, topic: str, partition: int, deadline_s: float, codec: batch_pb2.Codec) -> None:
@@ -89,10 +101,12 @@ class Batch:
         self.delay_ms = 0  # of a job that is to wait: see proto/delays.py
         self.count = 0
         self.size = 0  # bytes counted against the buffer
-        self.result: BatchMetadata | None = None
+        self.done = False  # it is acknowledged or has failed
+        self.first: RecordMetadata | None = None  # the position of its first record, once it is acknowledged
         self.error: QuorumlogError | None = None
         self.home: object = None  # the event loop on which it ends; None: none
         self.on_done: list[Callable[[], None]] = []
+        self.waiters: list[Waiter] = []
         self.told = 0  # records whose failure a caller has seen, so that flush() need not raise it
         self.span: SendSpan | None = None  # only if it is traced
         self._values: Sequence[bytes | None] = []
@@ -100,7 +114,7 @@ class Batch:
         self._timestamps: list[int] = []
         self._headers: dict[int, Headers] = {}
         self._header: batch_pb2.BatchHeader | None = None
-        self._body = b""
+        self.body = b""  # once it is sealed
 
     @classmethod
     def of_values(
@@ -122,18 +136,22 @@ class Batch:
         return batch
 
     @property
-    def done(self) -> bool:
-        """True once it is acknowledged or has failed."""
-        return self.state is State.DONE
+    def result(self) -> BatchMetadata | None:
+        """Its position, once it is acknowledged."""
+        if self.first is None:
+            return None
+        topic, partition, offset, timestamp_ms, token, raft_term, duplicate, sync_policy = self.first
+        return BatchMetadata(
+            topic, partition, offset, self.count, timestamp_ms, token, raft_term, duplicate, sync_policy
+        )
 
     def add(
         self, value: bytes | None, key: bytes | None, headers: Headers, timestamp_ms: int, size: int
     ) -> int:
         """Add a record and return its position."""
         assert self._header is None
-        assert isinstance(self._values, list)
         position = self.count
-        self._values.append(value)
+        self._values.append(value)  # type: ignore[attr-defined] # a list, unless of_values() made it
         self._keys.append(key)
         self._timestamps.append(timestamp_ms)
         if headers:
@@ -142,35 +160,33 @@ class Batch:
         self.size += size
         return position
 
-    def seal(self) -> None:
-        """Encode the records. Arguments were checked: only a codec, memory or a bug can fail here."""
-        if self._header is None:
+    def seal(self, producer_id: int, epoch: int) -> batch_pb2.BatchHeader:
+        """Encode the records into `body`, once; return the header with the producer's place in it.
+
+        Arguments were checked: only a codec, memory or a bug can fail here.
+        """
+        header = self._header
+        if header is None:
             if self.span is not None and self._keys:  # plain values have no headers
                 self._carry(self.span)
-            self._header, self._body = self._encode()
-            self._header.last_timestamp_ms += self.delay_ms
+            header, self.body = self._encode()
+            if self.delay_ms:
+                header.last_timestamp_ms += self.delay_ms
+            self._header = header
             self._values, self._keys, self._timestamps, self._headers = (), [], [], {}
+        header.producer_id = producer_id
+        header.producer_epoch = epoch
+        header.sequence = self.sequence
+        return header
 
-    def wire_header(self, producer_id: int, epoch: int) -> batch_pb2.BatchHeader:
-        """Return the header with the producer's place in it; the body stays as it is."""
-        assert self._header is not None
-        self._header.producer_id = producer_id
-        self._header.producer_epoch = epoch
-        self._header.sequence = self.sequence
-        return self._header
-
-    @property
-    def body(self) -> bytes:
-        """The sealed body."""
-        return self._body
-
-    def finish(self, result: BatchMetadata | None, error: QuorumlogError | None) -> None:
+    def finish(self, first: RecordMetadata | None, error: QuorumlogError | None) -> None:
         """Set the outcome, drop the bytes, and wake the waiting callers."""
         assert not self.done
-        assert (result is None) != (error is None)
+        assert (first is None) != (error is None)
         self.state = State.DONE
-        self.result, self.error = result, error
-        self._body = b""
+        self.first, self.error = first, error
+        self.done = True  # after the outcome: other threads read both
+        self.body = b""
         self._values = ()
         callbacks, self.on_done = self.on_done, []
         for callback in callbacks:
@@ -178,6 +194,10 @@ class Batch:
                 callback()
             except Exception:  # one that fails keeps no other from being told
                 log.exception("a callback failed for a batch of %s/%s", self.topic, self.partition)
+        waiters, self.waiters = self.waiters, []
+        for waiter in waiters:
+            if not waiter.done():
+                waiter.set_result(self)
 
     def _carry(self, span: SendSpan) -> None:
         """Let the records name the span that they are sent by, but for those that name another."""
@@ -191,6 +211,9 @@ class Batch:
         if not self._keys:  # of_values
             values = cast(Sequence[bytes], self._values)
             return encode_values(values, self._timestamps[0], self.codec, max_record_bytes=UNLIMITED)
+        if self.count == 1:
+            headers = self._headers[0] if self._headers else ()
+            return encode_record(self._values[0], self._keys[0], headers, self._timestamps[0], self.codec)
         return encode_columns(self._values, self._keys, self._timestamps, self._headers, self.codec)
 
 

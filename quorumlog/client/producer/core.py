@@ -18,21 +18,23 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import Headers, callback, shown
 from quorumlog.client.base.errors import Attempt, QuorumlogError
-from quorumlog.client.base.metadata import BatchMetadata
+from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.options import check_numbers
 from quorumlog.client.base.retries import MAX_ATTEMPTS_KEPT, Backoff, unique
 from quorumlog.client.connection.link import refusal
 from quorumlog.client.producer.batch import RECORD_OVERHEAD_BYTES, Batch, buffered_size
 from quorumlog.client.producer.deliveries import OnDelivery
+from quorumlog.client.producer.lone import Lone, LoneRecord, OnLone
 from quorumlog.client.producer.partitioner import Partitioner
-from quorumlog.client.producer.stream import Identity, PartitionStream
+from quorumlog.client.producer.stream import MAX_SEQUENCE, Identity, PartitionStream
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
-from quorumlog.proto.batch import BatchTooLarge
+from quorumlog.proto.batch import BatchTooLarge, encode_record
 from quorumlog.proto.codec import load_codec
 from quorumlog.proto.encode import Pieces, produce_request, topic_batch
 from quorumlog.proto.extras import MissingExtra
@@ -118,7 +120,9 @@ class ProducerCore:
 
     - `in_flight` holds the requests whose answers are awaited, oldest first.
     - `_active` holds exactly the streams that have work; those served last stand last.
-    - `buffered_bytes` is the sum of the sizes of all batches that are not done.
+    - `buffered_bytes` is the sum of the sizes of all batches that are not done, and of the lone record.
+    - While there is a lone record (see lone.py), `_active` and `in_flight` are empty. Every method that adds,
+      sends or ends a batch adopts it first.
     """
 
     options: ProducerOptions
@@ -141,6 +145,11 @@ class ProducerCore:
     _next_correlation: int = 1
     answered_s: float = float("-inf")  # when the last response came
     _sent_records: int = 0  # in the last request
+    _lone: Lone | None = None
+    _codec: batch_pb2.Codec = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._codec = CODECS[self.options.compression_type]
 
     @property
     def room(self) -> bool:
@@ -150,15 +159,16 @@ class ProducerCore:
     @property
     def idle(self) -> bool:
         """True when every record has ended."""
-        return not self._active
+        return self._lone is None and not self._active
 
     @property
     def has_single_caller(self) -> bool:
         """True if a record that was just added need not wait for others: none came with the one before."""
-        return self._sent_records == 1 and not self.in_flight
+        return self._sent_records == 1 and not self.in_flight and self._lone is None
 
     def hasten(self) -> None:
         """Let no record here linger: a caller waits for them."""
+        self._adopt()
         if self.options.linger_ms:
             for stream in self._active.values():
                 stream.close_open()
@@ -168,8 +178,15 @@ class ProducerCore:
         """True when some partition waits for a producer id that on_identity() must bring."""
         return any(self._wants_identity(stream) for stream in self._active.values())
 
+    def pending(self) -> Iterator[tuple[str, int, int]]:
+        """Yield topic, partition and number of records of everything that is not done. For any thread."""
+        if (lone := self._lone) is not None:
+            yield lone[0].topic, lone[0].partition, 1
+        for batch in self.batches():
+            yield batch.topic, batch.partition, batch.count
+
     def batches(self) -> Iterator[Batch]:
-        """Iterate over the batches that are not done."""
+        """Iterate over the batches that are not done. A lone record has none until hasten()."""
         for stream in list(
             self._active.values()
         ):  # at once: the synchronous flavour counts from its own thread
@@ -194,14 +211,17 @@ class ProducerCore:
         `expected_end`: the offset that it must get. `delay_ms`: it is a job that waits for so long. Such a
         record is a batch of its own. `size`: its buffered_size(), if the caller has called check_size().
         """
+        if self._lone is not None:
+            self._adopt()
         size = size or buffered_size(self.check_size(value, key, headers), headers)
-        stream = self._stream(topic, partition)
+        stream = self._active.get((topic, partition)) or self._activate(topic, partition)
         is_full = stream.open is not None and stream.open.size + size > self.options.max_batch_size
         is_alone = expected_end is not None or delay_ms > 0
         if is_full or is_alone:
             stream.close_open()
         if stream.open is None:
-            stream.open = self._counted(Batch(topic, partition, self._deadline_s(now_s), self._codec))
+            deadline_s = now_s + self.options.delivery_timeout_ms / 1000
+            stream.open = self._counted(Batch(topic, partition, deadline_s, self._codec))
         batch = stream.open
         self.buffered_bytes += size
         position = batch.add(value, key, headers, timestamp_ms, size)
@@ -214,12 +234,12 @@ class ProducerCore:
         self, topic: str, partition: int, values: Sequence[bytes], size: int, timestamp_ms: int, now_s: float
     ) -> Batch:
         """Take values of one batch, `size` bytes together; see split_values()."""
-        stream = self._stream(topic, partition)
+        self._adopt()
+        stream = self._activate(topic, partition)
         stream.close_open()
         counted = size + len(values) * RECORD_OVERHEAD_BYTES
-        batch = Batch.of_values(
-            topic, partition, self._deadline_s(now_s), self._codec, values, counted, timestamp_ms
-        )
+        deadline_s = now_s + self.options.delivery_timeout_ms / 1000
+        batch = Batch.of_values(topic, partition, deadline_s, self._codec, values, counted, timestamp_ms)
         stream.closed.append(self._counted(batch))
         self.buffered_bytes += counted
         return batch
@@ -235,11 +255,12 @@ class ProducerCore:
 
     def next_request(self, now_s: float, timeout_ms: int = 0) -> bytes | None:
         """Return the ProduceRequest to send now, if any. It counts as sent."""
+        assert self._lone is None or not self._active
         if now_s < self.not_before_s or len(self.in_flight) >= MAX_REQUESTS:
             return None
         taken: list[Batch] = []
         pieces: list[bytes] = []
-        size = 0
+        size, is_traced = 0, False
         for key, stream in list(self._active.items()):
             if size >= REQUEST_BYTES:
                 break
@@ -250,14 +271,16 @@ class ProducerCore:
             taken.append(batch)
             pieces += wire
             size += len(batch.body)
+            is_traced = is_traced or batch.span is not None
             del self._active[key]  # to the end: every partition gets its turn
             self._active[key] = stream
         if not taken:
             return None
         request = Request(self._next_correlation, taken, now_s, size)
         try:
-            traces = [batch.span.wire(at) for at, batch in enumerate(taken) if batch.span is not None]
-            message = produce_request(pieces, request.correlation, timeout_ms, traces)
+            message = produce_request(
+                pieces, request.correlation, timeout_ms, _traces(taken) if is_traced else ()
+            )
         except Exception as error:  # noqa: BLE001 - whatever it is, these batches end with it
             for batch in taken:
                 self._not_encoded(batch, error)
@@ -267,21 +290,54 @@ class ProducerCore:
         self.in_flight.append(request)
         return message
 
+    def lone_request(
+        self, topic: str, partition: int, record: LoneRecord, now_s: float, timeout_ms: int, on_lone: OnLone
+    ) -> bytes | None:
+        """Return the ProduceRequest for a lone record, which counts as sent. None: use add() instead.
+
+        Only if `has_single_caller`.
+        """
+        stream = self._streams.get((topic, partition))
+        if self._active or now_s < self.not_before_s or self.fatal is not None or stream is None:
+            return None
+        if (identity := stream.identity) is None or stream.next_sequence >= MAX_SEQUENCE:
+            return None
+        assert stream.idempotent
+        assert not stream.under_way
+        value, key, headers, timestamp_ms, size, _ = record
+        try:
+            header, body = encode_record(value, key, headers, timestamp_ms, self._codec)
+            header.producer_id = identity.producer_id
+            header.producer_epoch = identity.epoch
+            header.sequence = stream.next_sequence
+            pieces = topic_batch(topic, partition, header, body)
+            request = produce_request(pieces, self._next_correlation, timeout_ms)
+        except Exception:  # noqa: BLE001 - it fails again as a batch, which reports it
+            return None
+        self._lone = stream, record, now_s, on_lone
+        self.buffered_bytes += size
+        return request
+
     def on_identity(self, producer_id: int, epoch: int) -> None:
         """Take the producer id that OpenProducer gave."""
         self._identity = Identity(producer_id, epoch)
 
     def on_response(self, response: service_pb2.ProduceResponse, now_s: float, address: str) -> None:
         """Take in the answer to the oldest request. Raises ValueError if it answers another."""
+        if self._lone is not None:
+            if self._lone_acknowledged(self._lone, response, now_s):
+                return
+            self._adopt()
         request = self.in_flight[0] if self.in_flight else None
         if request is None or response.correlation != request.correlation:
             raise ValueError(f"answer {response.correlation}: it does not belong to the oldest request")
-        if len(response.results) != len(request.batches):
-            raise ValueError(f"expected {len(request.batches)} results, got {len(response.results)}")
+        results = response.results[:]  # a list: iterating over protobuf's container ends with an exception
+        if len(results) != len(request.batches):
+            raise ValueError(f"expected {len(request.batches)} results, got {len(results)}")
         self.in_flight.popleft()
         self.answered_s = now_s
         policy = POLICY_NAMES[response.sync_policy]
-        for batch, result in zip(request.batches, response.results, strict=True):
+        for batch, result in zip(request.batches, results):  # noqa: B905 - checked above
             stream = self._streams[batch.topic, batch.partition]
             if batch.span is not None:
                 batch.span.answered(address)
@@ -292,7 +348,7 @@ class ProducerCore:
             else:
                 self._failures = 0
                 self.not_before_s = 0.0
-                stream.acknowledged(batch, _metadata(batch, result, policy))
+                stream.acknowledged(batch, _metadata(stream, result, policy))
             self._retire_if_done(stream)
 
     def on_lost(self, error: QuorumlogError, now_s: float, *, accepted: bool = True) -> None:
@@ -300,6 +356,7 @@ class ProducerCore:
 
         `accepted`: False if the node has refused the stream: then surely not.
         """
+        self._adopt()
         if isinstance(error, errors.LogFailed):  # nothing will answer any more
             self.end(error)
             return
@@ -329,6 +386,7 @@ class ProducerCore:
 
     def expire(self, now_s: float) -> None:
         """Fail the batches past their delivery timeout."""
+        self._adopt()
         attempts = unique(list(self._attempts))
         for stream in list(self._active.values()):
             stream.expire(now_s, attempts)
@@ -336,12 +394,14 @@ class ProducerCore:
 
     def end(self, error: QuorumlogError) -> None:
         """Nothing can be sent any more."""
+        self._adopt()
         self.fatal = error
         self.in_flight.clear()
         self.fail_all(error)
 
     def fail_all(self, error: QuorumlogError) -> None:
         """Fail everything that has not ended: the producer is closed without flushing, or fenced."""
+        self._adopt()
         for stream in list(self._active.values()):
             stream.fail_all(error)
             self._retire_if_done(stream)
@@ -380,14 +440,45 @@ class ProducerCore:
 
     def check_size(self, value: bytes | None, key: bytes | None, headers: Headers) -> int:
         """Return the bytes that count against the limit of a record. Raises RecordTooLarge."""
-        size = len(value or b"") + len(key or b"")
-        if headers:
-            size += sum(len(name.encode()) + len(content) for name, content in headers)
+        size = (len(value) if value else 0) + (len(key) if key else 0)
+        for name, content in headers:
+            size += len(name.encode()) + len(content)
         if size > self.options.max_record_size:
             raise errors.RecordTooLarge(
                 f"record: at most {self.options.max_record_size} bytes of key, value and headers, got {size}"
             )
         return size
+
+    def _lone_acknowledged(self, lone: Lone, response: service_pb2.ProduceResponse, now_s: float) -> bool:
+        """End the lone record if this response acknowledges it. False: nothing has changed."""
+        results = response.results
+        if response.correlation != self._next_correlation or len(results) != 1:
+            return False
+        if (result := results[0]).HasField("failure"):
+            return False
+        stream, record, _, on_lone = lone
+        first = _metadata(stream, result, POLICY_NAMES[response.sync_policy])
+        self._lone = None
+        self.buffered_bytes -= record[4]
+        stream.next_sequence += 1
+        self._next_correlation += 1
+        self.answered_s, self._failures, self.not_before_s = now_s, 0, 0.0
+        on_lone(first)
+        return True
+
+    def _adopt(self) -> None:
+        """Make the lone record, if there is one, the batch in flight that next_request() would have sent."""
+        if self._lone is None:
+            return
+        stream, (value, key, headers, timestamp_ms, size, began_s), sent_s, on_lone = self._lone
+        self._activate(stream.topic, stream.partition)  # first: another thread must never find it `idle`
+        self._lone = None
+        self.buffered_bytes -= size
+        self.add(stream.topic, stream.partition, value, key, headers, timestamp_ms, began_s, size=size)
+        batch = stream.take()
+        self.in_flight.append(Request(self._next_correlation, [batch], sent_s, size))
+        self._next_correlation += 1
+        on_lone(batch)
 
     def _take_from(self, stream: PartitionStream, now_s: float) -> tuple[Batch, Pieces] | None:
         """Return the next batch to send and its bytes; batches that cannot be encoded end on the way."""
@@ -397,8 +488,12 @@ class ProducerCore:
             batch = stream.take()
             if batch.span is not None:
                 batch.span.leaves(self._attempts)
+            assert stream.identity is not None
             try:
-                return batch, _encoded(stream, batch)
+                header = batch.seal(stream.identity.producer_id, stream.identity.epoch)
+                return batch, topic_batch(
+                    batch.topic, batch.partition, header, batch.body, batch.expected_end
+                )
             except Exception as error:  # noqa: BLE001 - whatever it is, this batch ends with it, and no other
                 self._not_encoded(batch, error)
         return None
@@ -409,14 +504,7 @@ class ProducerCore:
         stream.refused(batch, _encoding_failed(batch, cause))
         self._retire_if_done(stream)
 
-    @property
-    def _codec(self) -> batch_pb2.Codec:
-        return CODECS[self.options.compression_type]
-
-    def _deadline_s(self, now_s: float) -> float:
-        return now_s + self.options.delivery_timeout_ms / 1000
-
-    def _stream(self, topic: str, partition: int) -> PartitionStream:
+    def _activate(self, topic: str, partition: int) -> PartitionStream:
         key = topic, partition
         stream = self._streams.get(key)
         if stream is None:
@@ -426,7 +514,7 @@ class ProducerCore:
         return stream
 
     def _counted(self, batch: Batch) -> Batch:
-        batch.on_done.append(lambda: self._on_done(batch))
+        batch.on_done.append(partial(self._on_done, batch))
         return batch
 
     def _on_done(self, batch: Batch) -> None:
@@ -444,8 +532,7 @@ class ProducerCore:
 
     def _wants_identity(self, stream: PartitionStream) -> bool:
         stream.renew_before_overflow()
-        usable = self._identity is not None and self._identity != stream.retired
-        return stream.identity is None and not usable
+        return stream.identity is None and (self._identity is None or self._identity == stream.retired)
 
     def _identified(self, stream: PartitionStream) -> bool:
         if self._wants_identity(stream):
@@ -466,11 +553,8 @@ class ProducerCore:
             self.redirect = error
 
 
-def _encoded(stream: PartitionStream, batch: Batch) -> Pieces:
-    assert stream.identity is not None
-    batch.seal()
-    header = batch.wire_header(stream.identity.producer_id, stream.identity.epoch)
-    return topic_batch(batch.topic, batch.partition, header, batch.body, batch.expected_end)
+def _traces(batches: list[Batch]) -> list[service_pb2.BatchTrace]:
+    return [batch.span.wire(at) for at, batch in enumerate(batches) if batch.span is not None]
 
 
 def _encoding_failed(batch: Batch, cause: Exception) -> QuorumlogError:
@@ -481,15 +565,16 @@ def _encoding_failed(batch: Batch, cause: Exception) -> QuorumlogError:
     return error
 
 
-def _metadata(batch: Batch, result: service_pb2.ProduceResult, policy: str) -> BatchMetadata:
-    return BatchMetadata(
-        batch.topic,
-        batch.partition,
+def _metadata(stream: PartitionStream, result: service_pb2.ProduceResult, policy: str) -> RecordMetadata:
+    """Return the position of a batch's first record."""
+    fields = (
+        stream.topic,
+        stream.partition,
         result.base_offset,
-        batch.count,
         result.append_time_ms,
         Token(result.token) or Token.of_index(result.raft_index),  # the first release sends no token
         result.raft_term,
         result.duplicate,
         policy,
     )
+    return tuple.__new__(RecordMetadata, fields)  # its constructor is slow

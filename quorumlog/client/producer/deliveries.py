@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Generator, Iterable
 from copy import copy
-from typing import Any, Protocol, TypeAlias
+from typing import Any, NoReturn, Protocol, TypeAlias
 
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError
 from quorumlog.client.base.loop_thread import LoopThread
@@ -54,7 +54,8 @@ class Delivery:
         return self._batch.done
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
-        yield from self._ended().__await__()
+        if not self._batch.done:
+            yield from self._ended().__await__()
         return self.result()
 
     def result(self) -> RecordMetadata:
@@ -62,7 +63,7 @@ class Delivery:
         if not self._batch.done:
             LoopThread.shared().call(self._ended)
         assert isinstance(self._batch, Batch)
-        return _outcome(self._batch, 1).record(self._position)
+        return record_outcome(self._batch, self._position)
 
     async def _ended(self) -> None:
         place = self._batch
@@ -93,25 +94,42 @@ class BatchDelivery:
 
     def __await__(self) -> Generator[Any, None, BatchMetadata]:
         yield from ended(self._batch).__await__()
-        return _outcome(self._batch, self._batch.count)
+        return _outcome(self._batch)
 
     def result(self) -> BatchMetadata:
         """Block until the batch is acknowledged. On an event loop, await the delivery instead."""
         _wait(self._batch)
-        return _outcome(self._batch, self._batch.count)
+        return _outcome(self._batch)
 
 
-def _outcome(batch: Batch, records: int) -> BatchMetadata:
-    """Return the position of a finished batch. A caller who sees its error need not see it from flush()."""
-    if batch.error is not None:
-        batch.told += records
-        try:  # a copy: each caller adds a traceback of its own
-            raise copy(batch.error) from batch.error.cause
-        except QuorumlogError as error:
-            shorten(error)
-            raise
-    assert batch.result is not None
-    return batch.result
+def record_outcome(batch: Batch, position: int) -> RecordMetadata:
+    """Return the position of a record whose batch is done, or raise the batch's error."""
+    first = batch.first
+    if first is None:
+        _raise_error(batch, 1)
+    return _record_at(first, position) if position else first
+
+
+def _record_at(first: RecordMetadata, position: int) -> RecordMetadata:
+    topic, partition, offset, timestamp_ms, token, raft_term, duplicate, sync_policy = first
+    fields = topic, partition, offset + position, timestamp_ms, token, raft_term, duplicate, sync_policy
+    return tuple.__new__(RecordMetadata, fields)  # its constructor is slow
+
+
+def _outcome(batch: Batch) -> BatchMetadata:
+    """Return the position of a batch that is done, or raise its error."""
+    return batch.result or _raise_error(batch, batch.count)
+
+
+def _raise_error(batch: Batch, records: int) -> NoReturn:
+    """A caller who sees the error of these records need not see it from flush()."""
+    assert batch.error is not None
+    batch.told += records
+    try:  # a copy: each caller adds a traceback of its own
+        raise copy(batch.error) from batch.error.cause
+    except QuorumlogError as error:
+        shorten(error)
+        raise
 
 
 def _wait(batch: Batch) -> None:
@@ -133,25 +151,20 @@ async def ended(batch: Batch) -> None:
     if batch.done:
         return
     waiter = _check_home(batch.home).create_future()
-
-    def wake() -> None:
-        if not waiter.done():
-            waiter.set_result(None)
-
-    batch.on_done.append(wake)
+    batch.waiters.append(waiter)
     try:
         await waiter
     finally:
         if not batch.done:  # cancelled: repeated waits leave nothing behind
-            batch.on_done.remove(wake)
+            batch.waiters.remove(waiter)
 
 
 def tell(on_delivery: OnDelivery, batch: Batch, positions: Iterable[int]) -> None:
     """Call back for these records of a batch that is done; an error of the callback's is logged."""
-    result = batch.result or BatchMetadata(batch.topic, batch.partition, -1, 1, -1, NO_TOKEN, 0, False, "")
+    first = batch.first or RecordMetadata(batch.topic, batch.partition, -1, -1, NO_TOKEN, 0, False, "")
     for position in positions:
         try:
-            on_delivery(batch.error, result.record(position if batch.result else 0))
+            on_delivery(batch.error, _record_at(first, position) if batch.first else first)
         except Exception:
             log.exception("on_delivery failed for a record of %s/%s", batch.topic, batch.partition)
 

@@ -12,14 +12,14 @@ import asyncio
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
 from contextvars import Context, copy_context
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from quorumlog.client.base.errors import ClientClosed
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.base.metadata import RecordMetadata
-from quorumlog.client.producer.deliveries import Delivery, OnDelivery
+from quorumlog.client.producer.batch import Batch
+from quorumlog.client.producer.deliveries import Delivery, OnDelivery, record_outcome
 from quorumlog.client.producer.outgoing import CheckedRecord
 
 if TYPE_CHECKING:
@@ -29,18 +29,30 @@ if TYPE_CHECKING:
 # much as ten records.
 _POLL_S: Final = 0.001
 
-# The delivery; the topic, the record, its size and the topic's partition count; when it was accepted;
-# the caller's callback; what to call when it is done, if the caller waits; the caller's context, if traced.
+
+class _Blocked:
+    """A thread that waits in send(). See Waiter."""
+
+    __slots__ = ("ended", "outcome", "position")
+
+    def __init__(self) -> None:
+        self.ended = threading.Lock()
+        self.ended.acquire()
+        self.outcome: RecordMetadata | Batch | None = None
+        self.position = 0
+
+    def done(self) -> bool:
+        return self.outcome is not None
+
+    def set_result(self, outcome: RecordMetadata | Batch) -> None:
+        self.outcome = outcome
+        self.ended.release()
+
+
+# Who gets the outcome; the topic, the record, its size and the topic's partition count; when it was accepted;
+# the caller's callback; and the caller's context, if it is traced.
 _Entry: TypeAlias = tuple[
-    Delivery,
-    str,
-    CheckedRecord,
-    int,
-    int,
-    float,
-    OnDelivery | None,
-    Callable[[], None] | None,
-    Context | None,
+    Delivery | _Blocked, str, CheckedRecord, int, int, float, OnDelivery | None, Context | None
 ]
 
 
@@ -74,7 +86,8 @@ class Inbox:
 
     def submit(self, topic: str, record: CheckedRecord, on_delivery: OnDelivery | None) -> Delivery:
         """Accept a record; block while the buffer is full."""
-        entry = self._entry(topic, record, on_delivery, None)
+        delivery = Delivery(self, 0)
+        entry = self._entry(delivery, topic, record, on_delivery)
         if entry is None:
             return self._thread.call(self._submit_on_loop, topic, record, on_delivery)
         try:
@@ -86,13 +99,12 @@ class Inbox:
             self._is_polled = False
             self._thread.call_soon(self.drain)
             raise
-        return entry[0]
+        return delivery
 
     def send(self, topic: str, record: CheckedRecord) -> RecordMetadata:
         """Accept a record and block until it is acknowledged."""
-        ended = threading.Lock()
-        ended.acquire()
-        entry = self._entry(topic, record, None, ended.release)
+        blocked = _Blocked()
+        entry = self._entry(blocked, topic, record, None)
         if entry is None:
             return self._thread.call(self._send_on_loop, topic, record)
         try:
@@ -101,8 +113,10 @@ class Inbox:
         except BaseException:  # as in submit()
             self._thread.call_soon(self.drain)
             raise
-        self._thread.wait_for(ended)
-        return entry[0].result()
+        self._thread.wait_for(blocked.ended)
+        outcome = blocked.outcome
+        assert outcome is not None
+        return record_outcome(outcome, blocked.position) if isinstance(outcome, Batch) else outcome
 
     def settle(self) -> None:
         """Block until the core has all records that were accepted so far, if this thread may block."""
@@ -110,11 +124,7 @@ class Inbox:
             self._thread.call(self._drain_on_loop)
 
     def _entry(
-        self,
-        topic: str,
-        record: CheckedRecord,
-        on_delivery: OnDelivery | None,
-        on_done: Callable[[], None] | None,
+        self, caller: Delivery | _Blocked, topic: str, record: CheckedRecord, on_delivery: OnDelivery | None
     ) -> _Entry | None:
         """Return the entry for a record; None if the loop has to decide. Raises if the record is invalid."""
         producer = self._producer
@@ -123,7 +133,7 @@ class Inbox:
         record, size, count = admitted
         context = None if producer._connection.tracing is None else copy_context()
         self._size += size
-        return Delivery(self, 0), topic, record, size, count, time.monotonic(), on_delivery, on_done, context
+        return caller, topic, record, size, count, time.monotonic(), on_delivery, context
 
     # On the event loop.
 
@@ -133,32 +143,50 @@ class Inbox:
         if not entries:
             self._size -= size  # of a caller that was interrupted before it appended
             return
-        producer, is_awaited = self._producer, False
-        place = producer._place
-        for delivery, topic, record, record_size, count, began_s, on_delivery, on_done, context in entries:
+        producer = self._producer
+        is_open = not producer._closed and producer._core.fatal is None  # it was, when the callers looked
+        try:
+            if len(entries) == 1 and is_open and self._sent_now(entries[0]):
+                return
+            self._place(entries)
+        finally:
+            del self._entries[: len(entries)]
+            self._size -= size
+        if is_open:
+            producer._sender.wake()
+        else:
+            producer._core.fail_all(producer._core.fatal or ClientClosed("the producer was closed"))
+
+    def _sent_now(self, entry: _Entry) -> bool:
+        """Send the record at once if its caller waits for it."""
+        caller, topic, record, size, count, began_s, _, context = entry
+        if not isinstance(caller, _Blocked):
+            return False
+        send, given = self._producer._send_now, (topic, record, size, count, began_s, caller)
+        try:
+            caller.position = send(*given) if context is None else context.run(send, *given)
+        except Exception as bug:  # noqa: BLE001 - the caller raises it
+            caller.set_result(self._producer._core.failed_batch(topic, bug))
+        return True
+
+    def _place(self, entries: list[_Entry]) -> None:
+        place = self._producer._place
+        for caller, topic, record, size, count, began_s, on_delivery, context in entries:
             try:
                 if context is None:
-                    batch, at = place(topic, record, record_size, count, began_s, on_delivery)
+                    batch, position = place(topic, record, size, count, began_s, on_delivery)
                 else:
-                    batch, at = context.run(place, topic, record, record_size, count, began_s, on_delivery)
-            except Exception as bug:  # noqa: BLE001 - the caller has returned: the delivery has to report it
-                batch, at = producer._core.failed_batch(topic, bug), 0
-            delivery._position = at
-            delivery._batch = batch  # last: other threads read it
-            if on_done is not None:
-                is_awaited = True
-                if batch.done:
-                    on_done()
-                else:
-                    batch.on_done.append(on_done)
-        del self._entries[: len(entries)]
-        self._size -= size
-        if producer._closed or producer._core.fatal is not None:  # since the callers looked
-            producer._core.fail_all(producer._core.fatal or ClientClosed("the producer was closed"))
-        elif is_awaited:
-            producer._sender.send_soon()
-        else:
-            producer._sender.wake()
+                    batch, position = context.run(place, topic, record, size, count, began_s, on_delivery)
+            except Exception as bug:  # noqa: BLE001 - its delivery and flush() report it
+                batch, position = self._producer._core.failed_batch(topic, bug), 0
+            if isinstance(caller, Delivery):
+                caller._position = position
+                caller._batch = batch  # last: other threads read it
+            elif batch.done:
+                caller.set_result(batch)
+            else:
+                caller.position = position
+                batch.waiters.append(caller)
 
     def _poll(self) -> None:
         if self._entries:

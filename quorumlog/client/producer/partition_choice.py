@@ -20,10 +20,6 @@ class PartitionChoice:
         self._given = given
         self._partitioners: dict[str, StickyPartitioner | GivenPartitioner] = {}
 
-    def __contains__(self, topic: str) -> bool:
-        """Say whether a record has gone to this topic."""
-        return topic in self._partitioners
-
     async def count(self, topic: str, deadline: Deadline) -> int:
         """Return how many partitions a topic has. Raises UnknownTopic, DeliveryTimeout."""
         try:
@@ -36,6 +32,8 @@ class PartitionChoice:
     def choose(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int:
         """Return the partition for a record that is accepted now; `partition`: the user's wish."""
         if partition is None:
+            if count == 1 and self._given is None:
+                return 0
             return (self._partitioners.get(topic) or self._partitioner(topic)).choose(key, count)
         _check_partition(topic, partition, count)
         return partition
@@ -49,7 +47,11 @@ class PartitionChoice:
 
     def batch_opened(self, batch: Batch) -> None:
         """Take note of a new batch."""
-        self._partitioner(batch.topic).batch_opened(batch)
+        (self._partitioners.get(batch.topic) or self._partitioner(batch.topic)).batch_opened(batch)
+
+    def advance(self, topic: str) -> None:
+        """Take note that a record without a key has left without a batch."""
+        self._partitioner(topic).advance()
 
     def _partitioner(self, topic: str) -> StickyPartitioner | GivenPartitioner:
         found = self._partitioners.get(topic)

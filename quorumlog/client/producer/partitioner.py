@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable
+from struct import unpack_from
 from threading import RLock
 from typing import TypeAlias
 
@@ -23,10 +24,9 @@ def murmur2(data: bytes) -> int:
     size = len(data)
     whole = size & ~3
     hashed = (_SEED ^ size) & _MASK
-    for position in range(0, whole, 4):
-        word = int.from_bytes(data[position : position + 4], "little") * _M & _MASK
-        word = (word ^ (word >> 24)) * _M & _MASK
-        hashed = (hashed * _M & _MASK) ^ word
+    for given in unpack_from(f"<{size >> 2}I", data):
+        word = given * _M & _MASK
+        hashed = (hashed * _M ^ (word ^ word >> 24) * _M) & _MASK
     if size > whole:
         hashed = (hashed ^ int.from_bytes(data[whole:], "little")) * _M & _MASK
     hashed = (hashed ^ (hashed >> 13)) * _M & _MASK
@@ -64,6 +64,9 @@ class GivenPartitioner:
     def batch_opened(self, batch: Batch) -> None:
         """Take note of a new batch."""
 
+    def advance(self) -> None:
+        """Take note that a record without a key has left without a batch."""
+
 
 class StickyPartitioner:
     """Sends records without a key to one partition until its batch leaves, then to the next.
@@ -80,7 +83,7 @@ class StickyPartitioner:
         if key is not None:
             return partition_of_key(key, partitions)
         if self._batch is not None and self._batch.state is not State.GATHERING:
-            self._advance()
+            self.advance()
         return self._current % partitions
 
     def foreseen(self, key: bytes | None, partitions: int) -> int | None:
@@ -90,9 +93,10 @@ class StickyPartitioner:
     def batch_opened(self, batch: Batch) -> None:
         """Take note of a new batch; the one before it, if it still gathers, was full."""
         if self._batch is not None:
-            self._advance()
+            self.advance()
         self._batch = batch
 
-    def _advance(self) -> None:
+    def advance(self) -> None:
+        """Move to the next partition."""
         self._current += 1
         self._batch = None

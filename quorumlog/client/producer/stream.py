@@ -24,7 +24,7 @@ from enum import IntEnum
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.base.metadata import BatchMetadata
+from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.producer.batch import Batch, State
 
 WINDOW = 5  # batches that the cluster remembers of each producer and partition
@@ -61,6 +61,8 @@ class PartitionStream:
 
     def __init__(self, topic: str, partition: int, *, idempotent: bool = True) -> None:
         self.topic = topic
+        # False: a batch is never sent again when it may have been applied, and only one is under way.
+        self.idempotent = idempotent
         self.partition = partition
         self.open: Batch | None = None  # takes more records
         self.closed: deque[Batch] = deque()  # full, never sent
@@ -72,11 +74,6 @@ class PartitionStream:
         self.next_sequence = 0
         self._repair = Repair.NONE
         self._hole_sequence = 0  # first sequence to be renumbered
-
-    @property
-    def idempotent(self) -> bool:
-        """False: a batch is never sent again when it may have been applied, and only one is under way."""
-        return self.identity is not ANONYMOUS
 
     @property
     def has_work(self) -> bool:
@@ -100,7 +97,7 @@ class PartitionStream:
         """True when take() would give a batch (under some identity)."""
         if self.draining:
             return False
-        if self._waiting() is not None:
+        if self.window and self._waiting() is not None:
             return True
         if self._repair or len(self.window) >= (WINDOW if self.idempotent else 1):
             return False
@@ -114,24 +111,25 @@ class PartitionStream:
 
     def renew_before_overflow(self) -> None:
         """Let go of an identity whose sequences are about to run out."""
-        count = self._next_new().count if (self.closed or self.open) else 0
-        if self.identity and not self.window and self.next_sequence + count > MAX_SEQUENCE:
+        batch = self.closed[0] if self.closed else self.open
+        count = 0 if batch is None else batch.count
+        if self.next_sequence + count > MAX_SEQUENCE and self.identity and not self.window:
             self._retire()
 
     def take(self) -> Batch:
         """Return the next batch to send, numbered. Only when `ready` and an identity is set."""
-        assert self.ready
+        assert not self.draining
         assert self.identity is not None
-        batch = self._waiting() or self._admit()
+        batch = (self._waiting() if self.window else None) or self._admit()
         batch.state = State.SENT
         self.under_way += 1
         return batch
 
-    def acknowledged(self, batch: Batch, result: BatchMetadata) -> None:
-        """Take in the good answer to a batch."""
+    def acknowledged(self, batch: Batch, first: RecordMetadata) -> None:
+        """Take in the good answer to a batch: the position of its first record."""
         self.under_way -= 1
         if not batch.done:
-            batch.finish(result, None)
+            batch.finish(first, None)
         self._settle()
 
     def refused(self, batch: Batch, error: QuorumlogError) -> None:
@@ -174,17 +172,14 @@ class PartitionStream:
                 return batch if not self._repair or batch.sequence < self._hole_sequence else None
         return None
 
-    def _next_new(self) -> Batch:
-        batch = self.closed[0] if self.closed else self.open
-        assert batch is not None
-        return batch
-
     def _admit(self) -> Batch:
-        batch = self._next_new()
+        assert not self._repair
+        assert len(self.window) < WINDOW
         if self.closed:
-            self.closed.popleft()
+            batch = self.closed.popleft()
         else:
-            self.open = None
+            assert self.open is not None
+            batch, self.open = self.open, None
         if self.idempotent:
             batch.sequence = self.next_sequence
             self.next_sequence += batch.count
