@@ -20,7 +20,10 @@ _BATCH_BYTES: Final = 256
 
 def size_of(response: service_pb2.FetchResponse) -> int:
     """Return the memory that a response takes, in bytes."""
-    return _RESPONSE_BYTES + sum(_BATCH_BYTES + batch.header.body_size for batch in response.batches)
+    size = _RESPONSE_BYTES
+    for batch in response.batches[:]:  # a list: iterating over protobuf's container ends with an exception
+        size += _BATCH_BYTES + batch.header.body_size
+    return size
 
 
 @checked

@@ -397,6 +397,11 @@ class AsyncConsumer(Surface, Generic[K, V]):
 
     # Internal.
 
+    @property
+    def _may_read_ahead(self) -> bool:
+        """Whether getmany() may hand over more than it returns: a group and a span would count those, too."""
+        return self._options.group is None and self._tracing is None
+
     async def _hand_over(self, max_records: int | None, timeout_ms: int | None = None) -> bool:
         """Have records in the handover, for a user on another thread; with None, a batch of columns.
 
@@ -458,6 +463,8 @@ class AsyncConsumer(Surface, Generic[K, V]):
             # Give readers a turn: with a timeout of 0, records that have arrived meanwhile still count.
             await asyncio.sleep(0)
             return self._changed.is_set()
+        if deadline is None and self._membership is None:
+            return await self._changed.wait()
         waiting = nullcontext() if self._membership is None else self._membership.waiting()
         try:
             async with asyncio.timeout(None if deadline is None else deadline.left_s):

@@ -170,6 +170,8 @@ class Reader:
 
     async def _take_in(self, stream: ResponseStream, cursor: Cursor, target: Target) -> None:
         admission = self._fetching.admission
+        if cursor.end is None:  # else this task has to notice the end
+            stream.offer_to(partial(self._taken_at_once, cursor, target))
         while not cursor.exhausted:
             response = await stream.read()
             if response is None:
@@ -178,8 +180,19 @@ class Reader:
             if not admission.admits(response) and not await admission.hold_stream():
                 self._is_at_tail = False
                 return  # the response is requested again when there is buffer space
-            first_release.add_token(response)
-            self._fetching.arrived(cursor, response)
+            self._arrived(cursor, response)
+
+    def _taken_at_once(self, cursor: Cursor, target: Target, response: service_pb2.FetchResponse) -> bool:
+        """Take a response in the loop turn in which it arrives. False: it has to wait for buffer space."""
+        if not self._fetching.admission.admits(response):
+            return False
+        self._connection.good(target)
+        self._arrived(cursor, response)
+        return True
+
+    def _arrived(self, cursor: Cursor, response: service_pb2.FetchResponse) -> None:
+        first_release.add_token(response)
+        self._fetching.arrived(cursor, response)
 
     # Backwards, and the backlog of many partitions: one request for each response.
 
