@@ -63,7 +63,11 @@ from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnParti
 from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.options import After, Consistency, End
 from quorumlog.client.consumer.starts import Moment, Start
-from quorumlog.client.producer.deliveries import BatchDelivery, Delivery, OnDelivery
+from quorumlog.client.producer.deliveries import (
+    BatchDelivery,
+    Delivery,
+    OnDelivery,
+)
 from quorumlog.client.producer.inbox import Inbox
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.client.producer.partitioner import Partitioner
@@ -78,7 +82,11 @@ from quorumlog.client.transaction.handling import Handler
 from quorumlog.client.transaction.outbox import DELIVERY_TIMEOUT_MS, AsyncOutbox
 from quorumlog.client.transaction.processor import AsyncProcessor, ProcessorBatch
 from quorumlog.client.transaction.transaction import AsyncTransaction
-from quorumlog.proto.protocol import DEFAULT_SERVERS, MIB, RECORD_BYTES_MAX
+from quorumlog.proto.protocol import (
+    DEFAULT_SERVERS,
+    MIB,
+    RECORD_BYTES_MAX,
+)
 from quorumlog.proto.token import Token
 
 # Iterating has so many records handed over at once: a look into the event loop's thread costs about 50 us.
@@ -318,8 +326,9 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         The default timeout is 500 ms. With 0, the call returns only records that are already fetched.
         """
         count = count_of(max_records)
-        if not self._handover.records:
-            self._thread.call(self._consumer._hand_over, count, WAIT_MS if timeout_ms is None else timeout_ms)
+        if not self._handover.records or self._consumer._closed or self._thread.is_inherited:
+            ahead = count * max(1, _AT_ONCE // count) if self._consumer._may_read_ahead else count
+            self._thread.call(self._consumer._hand_over, ahead, WAIT_MS if timeout_ms is None else timeout_ms)
         return self._handover.at_most(count, for_user=True)
 
     def getbatch(self, timeout_ms: int | None = None) -> RecordBatch | None:
@@ -673,7 +682,9 @@ class Outbox(Surface, Generic[K, V]):
 
         Up to 4,096 rows are committed together. This call waits while the buffer is full.
         """
-        self._thread.run(self._outbox.submit(topic, value, key, headers, partition, timestamp_ms, mark=mark))
+        row, mark = self._outbox._checked(topic, value, key, headers, partition, timestamp_ms, mark)
+        if not self._thread.is_ready or self._outbox._add(row, mark) is None:
+            self._thread.call(self._outbox._accept, row, mark)
 
     def flush(self) -> None:
         """Wait until all buffered rows are committed. If one fails, raise its error and send no later row."""
@@ -890,11 +901,13 @@ class Table(Surface, Generic[K, V]):
         `consistency`: "committed" reads the local copy without a request; "session" first waits for this
         client's own writes; "linearizable" first waits for every write acknowledged before the call.
         """
-        return self._thread.run(self._table.get(key, consistency=consistency))
+        entry = self.entry(key, consistency=consistency)
+        return None if entry is None else entry.value
 
     def entry(self, key: K, *, consistency: Consistency = "committed") -> TableEntry[V] | None:
         """Like get(), but return a TableEntry, which put() accepts as `if_unchanged`."""
-        return self._thread.run(self._table.entry(key, consistency=consistency))
+        found = self._table._peek(key) if consistency == "committed" and self._thread.is_ready else False
+        return self._thread.run(self._table.entry(key, consistency=consistency)) if found is False else found
 
     def items(self) -> list[tuple[K, V]]:
         """Return all (key, value) pairs."""

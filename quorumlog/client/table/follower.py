@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Final, Literal
 
 from quorumlog.client.base import errors
 from quorumlog.client.connection.connection import Connection
@@ -15,7 +16,7 @@ from quorumlog.client.consumer.history import diverged
 from quorumlog.client.consumer.offsets import offsets_of
 from quorumlog.client.consumer.options import Consistency, ConsumerOptions
 from quorumlog.client.consumer.starts import LATEST
-from quorumlog.client.table.store import Store
+from quorumlog.client.table.store import MemoryStore, Store, TableEntry
 from quorumlog.proto import service_pb2
 
 logger = logging.getLogger("quorumlog.client")
@@ -47,6 +48,7 @@ class TableFollower:
         self._store = store
         self._moved = asyncio.Event()
         self._loaded = False
+        self._changes = 0  # odd while the store is being changed: see peek()
         self._look_at_s = 0.0
         self._reload_at_s = 0.0  # from then on a redaction makes it load again
         self._task: asyncio.Task[None] | None = None
@@ -60,6 +62,24 @@ class TableFollower:
         if not self._loaded:
             await self.catch_up("session")
             self._loaded = True
+
+    def peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
+        """Return a key's entry in any thread. False: only the event loop can tell, after loaded()."""
+        before, task = self._changes, self._task
+        if before % 2 or not self._loaded or task is None or task.done():
+            return False
+        if not isinstance(self._store, MemoryStore):  # SQLite belongs to the loop's thread
+            return False
+        found = self._store.get(key)
+        return found if self._changes == before else False
+
+    @contextmanager
+    def _changing(self) -> Iterator[None]:
+        self._changes += 1
+        try:
+            yield
+        finally:
+            self._changes += 1
 
     async def catch_up(self, consistency: Consistency) -> None:
         """Return when the store has reached the topic's current end offsets."""
@@ -111,9 +131,10 @@ class TableFollower:
                 await asyncio.sleep(RETRY_S)
 
     def _begin_again(self) -> None:
-        self._loaded = False
-        self.positions, self._whole_at = {}, {}
-        self._store.clear()
+        with self._changing():
+            self._loaded = False
+            self.positions, self._whole_at = {}, {}
+            self._store.clear()
 
     async def _follow(self) -> None:
         """Return when the topic has got more partitions, or a record was redacted."""
@@ -125,7 +146,9 @@ class TableFollower:
         starts = {each.partition: each.start_offset for each in topic.partitions}
         source = f"{cluster_id}/{topic.name}/{topic.topic_id}/{topic.created_ms}"
         source += f"/{topic.redacted_at}" if topic.redacted_at else ""
-        marks = self._store.open(source)
+        with self._changing():
+            marks = self._store.open(source)
+            self._loaded = self._loaded and bool(marks)  # else it may have been emptied
         is_trimmed = any(mark.offset < starts.get(partition, 0) for partition, mark in marks.items())
         if not marks or is_trimmed or await diverged(self._connection, self._topic, marks):
             self._begin_again()
@@ -147,7 +170,8 @@ class TableFollower:
                     self._has(each.partition, each.high_watermark) for each in topic.partitions
                 )
                 records = await consumer.getmany(_WAIT_MS)
-                self._store.apply(records)
+                with self._changing():
+                    self._store.apply(records)
                 self._read_until_ms |= {each.partition: each.append_time_ms for each in records}
                 await self._advance(consumer, Counter(each.partition for each in records))
                 self._moved.set()

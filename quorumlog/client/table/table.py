@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from threading import RLock
 from types import TracebackType
 from typing import Any, Final, Generic, Literal, Protocol, TypeAlias
 
@@ -43,11 +44,14 @@ class Serdes(Generic[K, V]):
     value_serializer: Callable[[V], bytes] | None = None
     key_deserializer: Callable[[bytes], K] | None = None
     value_deserializer: Callable[[bytes], V] | None = None
+    # They need not be thread-safe, although a blocking table reads in its callers' threads.
+    lock: RLock = field(default_factory=RLock)
 
     def key_bytes(self, key: Any) -> bytes:
         """Return a key as it is stored. Raises WrongType."""
         if self.key_serializer is not None and key is not None:
-            key = self.key_serializer(key)
+            with self.lock:
+                key = self.key_serializer(key)
         content = arguments.content("key", key)
         if content is None:
             raise WrongType("key: a table has no entry without a key, got None")
@@ -56,19 +60,23 @@ class Serdes(Generic[K, V]):
     def value_bytes(self, value: Any) -> bytes | None:
         """Return a value as it is stored; None stays None. Raises WrongType."""
         if self.value_serializer is not None and value is not None:
-            value = self.value_serializer(value)
+            with self.lock:
+                value = self.value_serializer(value)
         return arguments.content("value", value)
 
     def key(self, content: bytes) -> Any:
         """Return a stored key as the user has it."""
-        return content if self.key_deserializer is None else self.key_deserializer(content)
+        with self.lock:
+            return content if self.key_deserializer is None else self.key_deserializer(content)
+
+    def value(self, content: bytes) -> Any:
+        """Return a stored value as the user has it."""
+        with self.lock:
+            return content if self.value_deserializer is None else self.value_deserializer(content)
 
     def entry(self, stored: TableEntry[bytes]) -> TableEntry[V]:
         """Return a stored entry as the user has it."""
-        value: Any = stored.value
-        if self.value_deserializer is not None:
-            value = self.value_deserializer(value)
-        return TableEntry(value, *stored[1:])
+        return TableEntry(self.value(stored.value), *stored[1:])
 
 
 class AsyncTable(Surface, Generic[K, V]):
@@ -134,6 +142,13 @@ class AsyncTable(Surface, Generic[K, V]):
         found = self._store.get(self._serdes.key_bytes(key))
         return None if found is None else self._serdes.entry(found)
 
+    def _peek(self, key: K) -> TableEntry[V] | Literal[False] | None:
+        """As entry() with "committed", in any thread. False: only entry() can tell."""
+        found = self._follower.peek(self._serdes.key_bytes(key))
+        if self._is_closed or not self._connection.is_usable:  # afterwards: closing empties the store
+            return False
+        return self._serdes.entry(found) if found else found
+
     async def items(self) -> list[tuple[K, V]]:
         """Return all (key, value) pairs."""
         await self._loaded()
@@ -156,8 +171,8 @@ class AsyncTable(Surface, Generic[K, V]):
             positions = dict.fromkeys(self._follower.positions, 0) | positions
             options = ConsumerOptions(
                 partitions=sorted(positions),
-                key_deserializer=self._serdes.key_deserializer,
-                value_deserializer=self._serdes.value_deserializer,
+                key_deserializer=self._serdes.key if self._serdes.key_deserializer else None,
+                value_deserializer=self._serdes.value if self._serdes.value_deserializer else None,
             )
             consumer: AsyncConsumer[K, V] = AsyncConsumer(self._connection, (self._topic,), options)
             async with consumer:

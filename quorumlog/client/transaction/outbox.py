@@ -6,6 +6,7 @@ import asyncio
 import time
 from contextvars import Context
 from dataclasses import dataclass, field
+from threading import RLock
 from types import TracebackType
 from typing import Final, Generic
 
@@ -19,6 +20,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit
 from quorumlog.client.transaction.content import Content
 from quorumlog.client.transaction.transactor import Transactor
+from quorumlog.proto.protocol import TRANSACTION_BYTES_MAX
 
 ROWS_MAX: Final = 4_096  # in one transaction
 DELIVERY_TIMEOUT_MS: Final = 120_000
@@ -30,6 +32,7 @@ class _Group:
 
     landed: asyncio.Future[TransactionResult]
     content: Content = field(default_factory=Content)
+    count: int = 0
     mark: int = 0
 
 
@@ -55,7 +58,8 @@ class AsyncOutbox(Surface, Generic[K, V]):
         self._options = options
         self._delivery_timeout_ms = delivery_timeout_ms
         self._transactor = Transactor(connection, name)
-        self._gathering: _Group | None = None
+        self._serializing = RLock()  # a blocking outbox calls serializers in its callers' threads
+        self._gathering: _Group | None = None  # while there is one, `_sender` is at work
         self._last_mark = 0  # that was accepted
         self._sender: asyncio.Task[None] | None = None
         self._taken = asyncio.Event()  # a group has left: there is room in the next
@@ -80,6 +84,8 @@ class AsyncOutbox(Surface, Generic[K, V]):
         elif self._sender is not None:
             self._sender.cancel()
             await asyncio.wait((self._sender,))
+            if self._gathering is not None:  # the sender had not begun
+                self._fail(errors.ClientClosed("the outbox was closed"), self._gathering)
 
     @property
     def mark(self) -> int:
@@ -102,7 +108,8 @@ class AsyncOutbox(Surface, Generic[K, V]):
         Raises AlreadyDone if `mark` is not higher than all earlier marks, and ProducerFenced if another
         process has opened the name. After any other delivery error, no later row is sent: reopen the outbox.
         """
-        group, position = await self._accept(topic, value, key, headers, partition, timestamp_ms, mark)
+        row, mark = self._checked(topic, value, key, headers, partition, timestamp_ms, mark)
+        group, position = await self._accept(row, mark)
         return (await asyncio.shield(group.landed)).records[position]
 
     async def submit(
@@ -120,7 +127,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
 
         Up to 4,096 rows are committed together. This call waits while the buffer is full.
         """
-        await self._accept(topic, value, key, headers, partition, timestamp_ms, mark)
+        await self._accept(*self._checked(topic, value, key, headers, partition, timestamp_ms, mark))
 
     async def flush(self) -> None:
         """Wait until all buffered rows are committed. If one fails, raise its error and send no later row."""
@@ -130,7 +137,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
 
     # Internal.
 
-    async def _accept(
+    def _checked(
         self,
         topic: str,
         value: V | None,
@@ -139,31 +146,46 @@ class AsyncOutbox(Surface, Generic[K, V]):
         partition: int | None,
         timestamp_ms: Timestamp | None,
         mark: int,
-    ) -> tuple[_Group, int]:
+    ) -> tuple[Content, int]:
+        """Return a row as it is sent, and its mark. For any thread."""
         topic = arguments.topic_name(topic)
         mark = arguments.whole_number("mark", mark, 1, arguments.INT64_MAX)
         now_ms = time.time_ns() // 1_000_000
-        record = self._options.checked(value, key, headers, partition, timestamp_ms, now_ms)
+        with self._serializing:
+            record = self._options.checked(value, key, headers, partition, timestamp_ms, now_ms)
+        row = Content()
+        row.add(topic, *record)
+        return row, mark
+
+    def _add(self, row: Content, mark: int) -> tuple[_Group, int] | None:
+        """Add a row to the group that is gathering; return it and the row's position. None: use _accept().
+
+        For any thread: it contains no call, so Python neither switches threads nor handles a signal in it.
+        """
+        group = self._gathering
+        if group is None or not self._is_open or mark <= self._last_mark:
+            return None
+        content, position = group.content, group.count
+        if position >= ROWS_MAX or content.size + row.size > TRANSACTION_BYTES_MAX:
+            return None
+        content.records += row.records
+        content.size += row.size
+        group.count += 1
+        group.mark = self._last_mark = mark
+        return group, position
+
+    async def _accept(self, row: Content, mark: int) -> tuple[_Group, int]:
         while True:
             self._check_usable(mark)
-            group = self._gathering
-            if group is None:
-                group = self._gathering = _Group(asyncio.get_running_loop().create_future())
-            position = len(group.content.records)
-            try:
-                if position < ROWS_MAX:
-                    group.content.add(topic, *record)
-                    break
-            except errors.TransactionTooLarge:
-                if not position:
-                    raise
+            if self._gathering is None:
+                self._gathering = _Group(asyncio.get_running_loop().create_future())
+                if self._sender is None or self._sender.done():
+                    # Not in the caller's context: the span of one row is not that of the next ones.
+                    self._sender = asyncio.create_task(self._send_groups(), context=Context())
+            if (added := self._add(row, mark)) is not None:
+                return added
             self._taken.clear()
             await self._taken.wait()
-        group.mark = self._last_mark = mark
-        if self._sender is None or self._sender.done():
-            # Not in the caller's context: the span of one row is not that of the next ones.
-            self._sender = asyncio.create_task(self._send_groups(), context=Context())
-        return group, position
 
     async def _send_groups(self) -> None:
         """Send what has gathered, again and again, until nothing has."""

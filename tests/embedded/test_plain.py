@@ -1,0 +1,81 @@
+"""Calls for single records that the blocking API serves in the caller's thread."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import quorumlog
+from quorumlog.client import Client
+from quorumlog.client.base import errors
+from quorumlog.client.table.store import MemoryStore
+from tests.support.held_loop import loop_held
+from tests.support.interruptions import Interruption, interrupted
+
+
+@pytest.fixture
+def plain(tmp_path: Path) -> Iterator[Client]:
+    with quorumlog.open(tmp_path / "log") as opened:
+        opened.create_topic("t")
+        yield opened
+
+
+def test_a_table_is_read_without_the_loop_unless_it_is_changing(
+    plain: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with plain.table("t", value_deserializer=bytes.decode) as table:
+        table.put(b"k", b"1")
+        with loop_held():
+            assert (table.get(b"k"), table.get(b"other")) == ("1", None)
+        seen, apply = [], MemoryStore.apply
+
+        def peek_and_apply(store: MemoryStore, records: Any) -> None:
+            seen.append(table._table._peek(b"k"))
+            apply(store, records)
+
+        monkeypatch.setattr(MemoryStore, "apply", peek_and_apply)
+        table.put(b"k", b"2")
+        assert set(seen) == {False}
+        assert table.get(b"k") == "2"
+    with pytest.raises(errors.ClientClosed):
+        table.get(b"k")
+
+
+def test_getmany_reads_ahead_and_still_follows_seek_and_close(plain: Client) -> None:
+    with plain.producer() as producer:
+        producer.send_many("t", [b"v"] * 20)
+    with plain.consumer("t") as consumer:
+        assert [each.offset for each in consumer.getmany(5000, 2)] == [0, 1]
+        with loop_held():
+            assert [each.offset for each in consumer.getmany(5000, 2)] == [2, 3]
+        assert consumer.position("t", 0) == 4
+        consumer.seek("t", 0, 1)
+        assert [each.offset for each in consumer.getmany(5000, 2)] == [1, 2]
+    with pytest.raises(errors.ClientClosed):
+        consumer.getmany(0, 2)
+
+
+def test_an_outbox_row_joins_a_gathering_group_with_its_mark_or_not_at_all(plain: Client) -> None:
+    with plain.outbox("relay") as outbox:
+        marks = itertools.count(2)
+        # The loop is held after it has accepted the first row, and before it sends the group.
+        with loop_held(after=lambda: outbox._outbox.submit("t", b"1", mark=1)):
+            for at in itertools.count():
+                mark = next(marks)
+                with suppress(Interruption):
+                    interrupted(lambda: outbox.submit("t", b"%d" % mark, mark=mark), at)  # noqa: B023
+                    break
+                group = outbox._outbox._gathering
+                assert group is not None
+                assert group.content.records[-1].record.value == b"%d" % group.mark
+        with pytest.raises(errors.AlreadyDone):
+            outbox.submit("t", b"again", mark=mark)
+    with plain.consumer("t", end="latest") as consumer:
+        stored = [int(each.value or b"") for each in consumer]
+    assert stored == sorted(set(stored))
+    assert (stored[0], stored[-1], outbox.mark) == (1, mark, mark)
