@@ -21,6 +21,7 @@ from bench.cases import (
     memory,
     opening,
     pipelined,
+    plain,
     processes,
     queues,
     random_reads,
@@ -53,6 +54,7 @@ class Case:
 
 CASES = (
     Case(("produce-awaited",), writes.awaited),
+    Case(("produce-keyed",), writes.keyed),
     Case(("produce-busy",), writes.awaited_busy),
     Case(("produce-calls",), calls.produces),
     Case(("produce-at-rate",), writes.at_rate),
@@ -62,6 +64,8 @@ CASES = (
     Case(("produce-pipelined-1k",), pipelined.large),
     Case(("produce-pipelined-100-lz4",), pipelined.small_lz4),
     Case(("produce-pipelined-1k-lz4",), pipelined.large_lz4),
+    Case(("plain-submit", "plain-send"), plain.cluster, timeout_s=240),
+    Case(("embedded-submit", "embedded-awaited"), plain.embedded, timeout_s=240),
     Case(("tracing-values", "tracing-records"), tracing.pipelined),
     Case(("encrypted-pipelined", "encrypted-consume", "encrypted-awaited"), encryption.cost),
     Case(("consume-follower", "consume-follower-batches", "consume-follower-cold"), consume.from_start),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import statistics
 import sys
@@ -21,6 +22,8 @@ from bench.sides import Side
 PAYLOAD = bytes(100)
 _PEERS = ("etcd", "nats")
 _COUNT = 300
+_PARTITIONS = 12
+_HEADERS = {"type": b"order", "source": b"web"}
 _AT_ONCE = 64
 _PER_S = 100.0  # well below the throughput of each side
 _SECONDS = 2.0
@@ -69,6 +72,23 @@ async def _awaited(run: Run, case: str, conditions: str) -> Result:
         what = f"{conditions}100 B, batch 1, one client, one at a time, {_COUNT} per repeat"
         what += "; value is the median latency"
         return run.result(case, "ms", "lower", series, sides, what, limit=limit, figures=figures)
+
+
+async def keyed(run: Run) -> Sequence[Result]:
+    """Measure one write at a time with a key and headers on many partitions, beside the bare write."""
+    async with run.ours() as ours, ours.client.producer() as producer:
+        many, one, numbers = await ours.target(_PARTITIONS), await ours.target(), itertools.count()
+        writes: dict[str, Write] = {
+            ours.name: lambda value: producer.send(many, value, b"user-%d" % next(numbers), _HEADERS),
+            "bare write": lambda value: producer.send(one, value),
+        }
+        series = await run.in_turn({name: partial(_singly, each, ours.pids) for name, each in writes.items()})
+        what = (
+            f"100 B with a new key each time and {len(_HEADERS)} headers, {_PARTITIONS} partitions, "
+            f"one at a time, {_COUNT} per repeat; value is the median latency; bare write: only the value, "
+            "one partition"
+        )
+        return [run.result("produce-keyed", "ms", "lower", series, Sides(ours), what)]
 
 
 async def _singly(write: Write, pids: Sequence[int]) -> Sample:

@@ -52,19 +52,19 @@ class Workers:
 
 
 @asynccontextmanager
-async def workers(count: int, job: Mapping[str, object]) -> AsyncIterator[Workers]:
+async def workers(count: int, job: Mapping[str, object], module: str = "worker") -> AsyncIterator[Workers]:
     """Start `count` processes for a job, wait until they are ready, and stop them at the end."""
     async with AsyncExitStack() as stack:
-        started = [await stack.enter_async_context(_started(job)) for _ in range(count)]
+        started = [await stack.enter_async_context(_started(job, module)) for _ in range(count)]
         for worker in started:
             await worker.answer()
         yield Workers(started)
 
 
 @asynccontextmanager
-async def _started(job: Mapping[str, object]) -> AsyncIterator[Worker]:
+async def _started(job: Mapping[str, object], module: str) -> AsyncIterator[Worker]:
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "bench.load.worker", json.dumps(job)),
+        *(sys.executable, "-m", f"bench.load.{module}", json.dumps(job)),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         limit=_LINE_BYTES,
