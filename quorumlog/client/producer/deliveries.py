@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Callable, Generator, Iterable
 from copy import copy
 from typing import Any, NoReturn, Protocol, TypeAlias
@@ -22,10 +23,16 @@ OnDelivery: TypeAlias = Callable[[QuorumlogError | None, RecordMetadata], None]
 
 
 class Undrained(Protocol):
-    """What a Delivery refers to until its record is in a batch: the inbox of a blocking producer."""
+    """The inbox of a blocking producer: see inbox.py. A Delivery refers to it until it has a batch."""
 
     done: bool  # always False
     home: asyncio.AbstractEventLoop
+
+    def __len__(self) -> int:
+        """Return the number of records."""
+
+    def topics(self) -> Counter[str]:
+        """Return the number of records for each topic."""
 
     def drain(self) -> None:
         """Give each delivery its batch. Only on the loop `home`."""

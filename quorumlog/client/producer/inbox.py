@@ -13,7 +13,7 @@ import threading
 import time
 from collections import Counter
 from contextvars import Context, copy_context
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from quorumlog.client.base.errors import ClientClosed
 from quorumlog.client.base.loop_thread import LoopThread
@@ -21,9 +21,7 @@ from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.producer.batch import Batch
 from quorumlog.client.producer.deliveries import Delivery, OnDelivery, record_outcome
 from quorumlog.client.producer.outgoing import CheckedRecord
-
-if TYPE_CHECKING:
-    from quorumlog.client.producer.producer import AsyncProducer
+from quorumlog.client.producer.producer import AsyncProducer
 
 # While records keep coming, the loop polls at this interval and callers do not wake it: a wake-up costs as
 # much as ten records.
