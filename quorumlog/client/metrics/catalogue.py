@@ -21,7 +21,7 @@ PRODUCED: Final = Metric(
     "quorumlog.client.produced.records",
     "{record}",
     ("client_id", "topic"),
-    "Records of producers that the cluster has acknowledged.",
+    "Produced records that the cluster has acknowledged.",
 )
 FAILED: Final = Metric(
     "quorumlog.client.failed.records",
@@ -45,7 +45,7 @@ THROTTLED: Final = Metric(
     "quorumlog.client.throttled",
     "s",
     ("client_id",),
-    "Time for which a quota held producers and consumers back.",
+    "Time for which a quota throttled producers and consumers.",
 )
 DELIVERY: Final = Metric(
     "quorumlog.client.delivery.duration",
