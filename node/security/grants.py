@@ -53,13 +53,18 @@ class Grants:
     def follow(self, raft_group: RaftGroup) -> None:
         """Let the grants in its log count, too."""
         self._raft_group, self._knows_log = raft_group, False
+        # Between two applies a follower is rarely current while single writes keep coming.
+        raft_group.consensus.on_applied.append(self._note_known)
 
     @property
     def are_known(self) -> bool:
         """Does this node know the grants in the log as of its start?"""
+        self._note_known()
+        return self._knows_log
+
+    def _note_known(self) -> None:
         if not self._knows_log and self._raft_group is not None:
             self._knows_log = self._raft_group.is_current
-        return self._knows_log
 
     def of(self, client: Identity) -> Sequence[Grant]:
         """Return the client's current grants. Raises Refusal if they are not known yet."""

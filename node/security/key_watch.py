@@ -58,6 +58,7 @@ class KeyWatch:
 
     async def _watch_cluster(self) -> None:
         while True:
+            self._consensus.catch_up()
             if self._raft_group.is_current:  # a replay passes keys that were retired long ago
                 try:
                     await self._look()

@@ -5,9 +5,14 @@ A reader at the tail is served without its task, too.
 
 from __future__ import annotations
 
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
 import pytest
 
 from quorumlog.node.security import grants
+from quorumlog.node.security.key_watch import KeyWatch
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import Kind
@@ -164,3 +169,24 @@ async def test_a_revoked_grant_stops_lone_requests_and_readers_at_the_tail(start
     assert (await reader.failure()).reason == "PERMISSION_DENIED"
     await writer.close()
     await reader.close()
+
+
+def test_grants_are_known_although_a_follower_defers_applying_again():
+    group = SimpleNamespace(is_current=True, consensus=SimpleNamespace(on_applied=[]))
+    known = grants.Grants(None)
+    known.follow(group)
+    for listener in group.consensus.on_applied:
+        listener()
+    group.is_current = False
+    assert known.are_known
+
+
+async def test_the_key_watch_applies_deferred_entries_before_it_looks():
+    group = Mock(is_current=False)
+    group.consensus.catch_up = lambda: setattr(group, "is_current", True)
+    watch = KeyWatch(group, Mock(), None)
+    watch._look = AsyncMock()
+    watch.start()
+    await asyncio.sleep(0)
+    watch.stop()
+    watch._look.assert_awaited_once()
