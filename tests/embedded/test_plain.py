@@ -12,7 +12,7 @@ import pytest
 
 import quorumlog
 from quorumlog.client import Client
-from quorumlog.client.base import errors
+from quorumlog.client.base import errors, loop_thread
 from quorumlog.client.table.store import MemoryStore
 from tests.support.held_loop import loop_held
 from tests.support.interruptions import Interruption, interrupted
@@ -79,3 +79,17 @@ def test_an_outbox_row_joins_a_gathering_group_with_its_mark_or_not_at_all(plain
         stored = [int(each.value or b"") for each in consumer]
     assert stored == sorted(set(stored))
     assert (stored[0], stored[-1], outbox.mark) == (1, mark, mark)
+
+
+def test_a_serializer_that_calls_the_client_does_not_deadlock_the_loop(
+    plain: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(loop_thread, "_LOOK_AGAIN_S", 0.01)
+
+    def serialize(value: str) -> bytes:
+        if value == "outer":  # the loop partitions a topic's first record, under the lock that is held here
+            producer.send("t", "inner")
+        return value.encode()
+
+    with plain.producer(value_serializer=serialize, partitioner=lambda key, count: 0) as producer:
+        assert producer.send("t", "outer").offset == 1

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any, ClassVar, Generic, TypeVar
 
 from quorumlog.client.base import forking
+from quorumlog.client.base.callback_lock import callback_locks_released
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError
 from quorumlog.client.base.greenlets import refuse_gevent
 from quorumlog.client.base.surface import shorten
@@ -20,6 +21,14 @@ _Result = TypeVar("_Result")
 
 # Python shows a signal to the main thread only when that wakes up.
 _LOOK_AGAIN_S = 0.5
+
+
+def _acquired(ended: threading.Lock) -> bool:
+    """Wait a while for the loop to release a lock. False: it has not."""
+    if ended.acquire(timeout=_LOOK_AGAIN_S):
+        return True
+    with callback_locks_released():  # the loop may be waiting for one of them
+        return ended.acquire(timeout=_LOOK_AGAIN_S)
 
 
 class _Call(Generic[_Result]):
@@ -44,7 +53,7 @@ class _Call(Generic[_Result]):
 
     def result(self) -> _Result:
         """Wait; return the result of the coroutine, or raise its error."""
-        while not self._ended.acquire(timeout=_LOOK_AGAIN_S):
+        while not _acquired(self._ended):
             pass
         task = self._task
         assert task is not None
@@ -144,7 +153,7 @@ class LoopThread:
 
     def wait_for(self, ended: threading.Lock) -> None:
         """Block until the loop releases a lock. Raises ClientClosed if the loop ends first."""
-        while not ended.acquire(timeout=_LOOK_AGAIN_S):
+        while not _acquired(ended):
             self._check_usable()
 
     def run(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:

@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Any, Final, Generic, Literal, Protocol, TypeAlias
 
 from quorumlog.client.base import arguments, errors
+from quorumlog.client.base.callback_lock import callback_lock
 from quorumlog.client.base.errors import WrongType
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.records import K, Record, V
@@ -45,7 +46,7 @@ class Serdes(Generic[K, V]):
     key_deserializer: Callable[[bytes], K] | None = None
     value_deserializer: Callable[[bytes], V] | None = None
     # They need not be thread-safe, although a blocking table reads in its callers' threads.
-    lock: RLock = field(default_factory=RLock)
+    lock: RLock = field(default_factory=callback_lock)
 
     def key_bytes(self, key: Any) -> bytes:
         """Return a key as it is stored. Raises WrongType."""
