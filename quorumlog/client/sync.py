@@ -705,11 +705,12 @@ class Job(Surface, Generic[K, V]):
         self._thread = thread
         self._queue = queue  # keeps it from being collected, and so closed, while the job is in use
         self._job = job
+        job._kind = type(self).__name__
         self.record = job.record
         self.attempt = job.attempt  #: The number of this delivery attempt, from 1.
 
     def __repr__(self) -> str:
-        return repr(self._job).replace(AsyncJob.__name__, type(self).__name__, 1)
+        return repr(self._job)
 
     @property
     def id(self) -> str:

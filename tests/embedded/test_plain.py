@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -93,3 +94,13 @@ def test_a_serializer_that_calls_the_client_does_not_deadlock_the_loop(
 
     with plain.producer(value_serializer=serialize, partitioner=lambda key, count: 0) as producer:
         assert producer.send("t", "outer").offset == 1
+
+
+def test_a_failing_handler_is_logged_with_the_class_of_its_job(
+    plain: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    with plain.producer() as producer:
+        producer.send("t", b"v")
+    with plain.queue("t", group="workers") as queue, pytest.raises(SystemExit):
+        queue.run(lambda job: sys.exit())
+    assert "<Job t/0 offset 0, attempt 1> failed" in caplog.text

@@ -66,6 +66,7 @@ class AsyncJob(Surface, Generic[K, V]):
         self.attempt = attempt  #: The number of this delivery attempt, from 1.
         self._place = place
         self._jobs = jobs
+        self._kind = type(self).__name__  # of the object that the user has; log lines show it
         self._is_settled = False
         self._since_s = 0.0  # when the user got it, or extended it
         self._memory_bytes = 0  # of its record as it was fetched
@@ -73,7 +74,7 @@ class AsyncJob(Surface, Generic[K, V]):
     def __repr__(self) -> str:
         record = self.record
         place = f"{record.topic}/{record.partition} offset {record.offset}"
-        return f"<{type(self).__name__} {place}, attempt {self.attempt}>"
+        return f"<{self._kind} {place}, attempt {self.attempt}>"
 
     @property
     def id(self) -> str:
