@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import sys
 from collections.abc import Iterator
@@ -104,3 +105,15 @@ def test_a_failing_handler_is_logged_with_the_class_of_its_job(
     with plain.queue("t", group="workers") as queue, pytest.raises(SystemExit):
         queue.run(lambda job: sys.exit())
     assert "<Job t/0 offset 0, attempt 1> failed" in caplog.text
+
+
+async def test_a_closing_producer_refuses_records_that_its_flush_would_miss(tmp_path: Path) -> None:
+    async with quorumlog.open_async(tmp_path / "log") as log:
+        await log.create_topic("t")
+        producer = log.producer()
+        await producer.submit("t", b"first")
+        closing = asyncio.create_task(producer.close())
+        await asyncio.sleep(0)
+        with pytest.raises(errors.ClientClosed):
+            await producer.submit("t", b"late")
+        await closing

@@ -97,6 +97,8 @@ class Inbox:
             self._is_polled = False
             self._thread.call_soon(self.drain)
             raise
+        if self._producer._is_closing:  # its flush may have missed the record
+            delivery.result()
         return delivery
 
     def send(self, topic: str, record: CheckedRecord) -> RecordMetadata:
