@@ -487,7 +487,13 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
 
         `store`: a file that persists the table across restarts. None keeps the table in memory.
         """
-        serdes = Serdes(key_serializer, value_serializer, key_deserializer, value_deserializer)
+        serdes = Serdes(
+            key_serializer,
+            value_serializer,
+            key_deserializer,
+            value_deserializer,
+            self._connection.callback_lock,
+        )
         return AsyncTable(self, topic, MemoryStore() if store is None else FileStore(store), serdes)
 
     def _for_tables(self) -> TableParts:

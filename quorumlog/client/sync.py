@@ -40,7 +40,7 @@ from quorumlog.client.admin.describe_groups import (
     GroupSummary,
 )
 from quorumlog.client.admin.topic_limits import Cleanup
-from quorumlog.client.aio import AsyncClient
+from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
 from quorumlog.client.base.arguments import (
     HeadersArgument,
@@ -682,6 +682,7 @@ class Outbox(Surface, Generic[K, V]):
 
         Up to 4,096 rows are committed together. This call waits while the buffer is full.
         """
+        self._thread.check_process()
         row, mark = self._outbox._checked(topic, value, key, headers, partition, timestamp_ms, mark)
         if not self._thread.is_ready or self._outbox._add(row, mark) is None:
             self._thread.call(self._outbox._accept, row, mark)
@@ -1029,6 +1030,7 @@ class Client(Surface):
             config=config,
         )
         self._thread = LoopThread.shared()
+        connection_of(self._client).callback_lock = self._thread.callback_lock
 
     def connect(self) -> None:
         """Connect to a node that knows the leader, or to any node if `require_leader` is False.

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Self
 
-from quorumlog.client.aio import AsyncClient
+from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base.arguments import shown
 from quorumlog.client.base.errors import DirectoryRefused, LogFailed, QuorumlogError, WrongType
 from quorumlog.client.base.loop_thread import LoopThread
@@ -167,6 +167,7 @@ class EmbeddedLog(Client):
     ) -> None:
         self._thread = LoopThread.shared()
         self._client = self._thread.run(_made(path, node_id, cluster, settings))
+        connection_of(self._client).callback_lock = self._thread.callback_lock
 
     def __enter__(self) -> Self:
         return self

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import itertools
 import sys
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -117,3 +119,24 @@ async def test_a_closing_producer_refuses_records_that_its_flush_would_miss(tmp_
         with pytest.raises(errors.ClientClosed):
             await producer.submit("t", b"late")
         await closing
+
+
+def test_a_serializer_is_never_called_concurrently_by_different_blocking_clients(plain, tmp_path):
+    running, overlaps = [], []
+
+    def serialize(value):
+        overlaps.extend(running)
+        running.append(value)
+        time.sleep(0.00001)  # lets the other threads run
+        running.remove(value)
+        return value.encode()
+
+    def write(client):
+        with client.producer(value_serializer=serialize) as producer:
+            for number in range(100):
+                producer.submit("t", str(number))
+
+    with quorumlog.open(tmp_path / "other") as other, ThreadPoolExecutor(3) as pool:
+        other.create_topic("t")
+        list(pool.map(write, (plain, plain, other)))
+    assert not overlaps

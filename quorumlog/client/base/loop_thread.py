@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, ClassVar, Generic, TypeVar
 
 from quorumlog.client.base import forking
-from quorumlog.client.base.callback_lock import callback_locks_released
+from quorumlog.client.base.callback_lock import callback_lock, callback_locks_released
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError
 from quorumlog.client.base.greenlets import refuse_gevent
 from quorumlog.client.base.surface import shorten
@@ -98,6 +98,8 @@ class LoopThread:
         self._generation = forking.generation()
         # Not Thread.is_alive(): a signal that interrupts that makes a thread that lives look ended.
         self._has_ended = False
+        # One for all blocking clients: programs rely on their serializers never running concurrently.
+        self.callback_lock = callback_lock()
         self._loop = asyncio.new_event_loop()
         self._interrupted: set[_Call[Any]] = set()  # calls that the loop has yet to cancel
         self._thread = threading.Thread(target=self._run, name="quorumlog-client", daemon=True)
@@ -127,6 +129,10 @@ class LoopThread:
     def is_inherited(self) -> bool:
         """True in a child that was forked since: its thread is the parent's."""
         return self._generation != forking.generation()
+
+    def check_process(self) -> None:
+        """Raise ForkedClient in a child that was forked since: `callback_lock` may be held there for good."""
+        forking.check_made_here(self._generation, "client")
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:

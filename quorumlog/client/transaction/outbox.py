@@ -11,7 +11,6 @@ from typing import Final, Generic
 
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp
-from quorumlog.client.base.callback_lock import callback_lock
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.records import K, V
@@ -58,7 +57,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
         self._options = options
         self._delivery_timeout_ms = delivery_timeout_ms
         self._transactor = Transactor(connection, name)
-        self._serializing = callback_lock()  # a blocking outbox serializes in its callers' threads
+        self._serializing = connection.callback_lock  # a blocking outbox serializes in its callers' threads
         self._gathering: _Group | None = None  # while there is one, `_sender` is at work
         self._last_mark = 0  # that was accepted
         self._sender: asyncio.Task[None] | None = None
