@@ -11,6 +11,7 @@ import pytest
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.base.part import Part
 from quorumlog.raft.replica import Replica
+from quorumlog.raft.steady import Steady
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log import LogOptions
 from tests.raft.test_repair import is_whole, notice, spoil, up
@@ -100,9 +101,16 @@ def segments_of_some(cluster: Cluster, leader: Node, follower: Node) -> None:
 
 def an_entry_behind_a_slow_sync(cluster: Cluster, leader: Node, follower: Node) -> None:
     follower.disk_delay = (9.0, 9.0)  # half the limit of a stalled disk is passed, too
-    outcomes = cluster.propose(leader)
-    cluster.run_until(lambda: bool(outcomes))
-    cluster.run(1.0)
+
+    def is_notice(sender, receiver, message):  # without it, a heartbeat brings the commit index
+        request = message.append_entries
+        return receiver == follower.name and request.commit_index and not (request.count or request.round)
+
+    cluster.intercept = is_notice
+    for _ in range(3):
+        cluster.propose(leader)
+        cluster.run(0.7)
+    cluster.intercept = None
     follower.disk_delay = None
     cluster.run(10.0)
 
@@ -162,6 +170,13 @@ def an_isolated_leader(cluster: Cluster, leader: Node) -> None:
     cluster.run_until(lambda: bool(outcomes))
     cluster.run_until(lambda: cluster.leader not in (None, leader))
     cluster.heal()
+
+
+@pytest.mark.integration
+def test_a_flush_that_is_left_out_is_noticed(monkeypatch):
+    monkeypatch.setattr(Steady, "flush", lambda self: None)
+    with pytest.raises(Violation, match="misses a deadline"):
+        live(Forgetful(None))
 
 
 def test_nothing_is_slept_over() -> None:
