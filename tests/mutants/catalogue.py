@@ -248,7 +248,7 @@ OURS: Final[Sequence[Mutant]] = (
         unseen={"runs": "commands seldom wait while the whole log is applied; producers repair the order"},
     ),
     Mutant(
-        name="a-commit-index-beyond-what-was-verified",
+        name="an-entry-after-a-gap-is-taken",
         path="raft/steady.py",
         function="Steady.append",
         before="or request.previous_index != last",
