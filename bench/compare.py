@@ -103,6 +103,7 @@ class Side:
             self._nodes.append(
                 await asyncio.create_subprocess_exec(
                     self._python,
+                    "-P",  # or both sides would import the checkout in the working directory
                     *("-m", "quorumlog.node", "--config", config),
                     stdin=subprocess.DEVNULL,
                     stdout=log,
