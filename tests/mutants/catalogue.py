@@ -255,6 +255,7 @@ OURS: Final[Sequence[Mutant]] = (
         after="",
         tests=("tests/raft/test_steady.py",),
         runs=Runs("late"),
+        unseen={"runs": "a session loses no message, so a gap needs a refused entry first"},
     ),
     Mutant(
         name="a-lone-entry-acknowledged-before-its-sync",
