@@ -38,8 +38,8 @@ class Platform(Protocol):
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], position: int) -> int:
         """Write buffers one after another; return how many bytes were taken."""
 
-    def is_linked(self, descriptor: int) -> bool:
-        """Return whether the file still has a name."""
+    def location(self, descriptor: int) -> bytes | None:
+        """Return the file's present path; None: it has none, or the system does not say."""
 
     def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
         """Return that many bytes if the page cache has them; None otherwise."""
@@ -68,14 +68,13 @@ class Linux:
         """See Platform."""
         return os.pwritev(descriptor, buffers, position)
 
-    def is_linked(self, descriptor: int) -> bool:
-        """Avoid fstat: from Linux 6.13 on, it makes the next write dirty the inode, which slows its sync."""
+    def location(self, descriptor: int) -> bytes | None:
+        """See Platform."""
         try:
-            if not os.readlink(b"/proc/self/fd/%d" % descriptor).endswith(b" (deleted)"):
-                return True
+            path = os.readlink(b"/proc/self/fd/%d" % descriptor)
         except OSError:  # there is no /proc
-            pass
-        return os.fstat(descriptor).st_nlink > 0
+            return None
+        return None if path.endswith(b" (deleted)") else path
 
     def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
         """See Platform."""
@@ -127,9 +126,9 @@ class PlainPosix:
         """Join the buffers: one write more costs more than a copy."""
         return os.pwrite(descriptor, b"".join(buffers), position)
 
-    def is_linked(self, descriptor: int) -> bool:
-        """See Platform."""
-        return os.fstat(descriptor).st_nlink > 0
+    def location(self, descriptor: int) -> bytes | None:
+        """There is no way to ask."""
+        return None
 
     def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
         """There is no way to ask."""

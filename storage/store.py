@@ -34,7 +34,8 @@ class Store:
         except OSError as error:
             self._undo(error)
         self.end = position + size
-        self.allocated = max(self.allocated, self.end)
+        if self.end > self.allocated:
+            self.allocated = self.end
         return position
 
     def _write(self, buffers: Sequence[Buffer], size: int) -> None:

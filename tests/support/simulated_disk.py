@@ -545,6 +545,10 @@ class SimulatedFile:
         """See storage.files."""
         return self._disk.names.get(self._inode.path) is self._inode
 
+    def location(self) -> bytes | None:
+        """See storage.files."""
+        return None
+
     def map(self, size: int) -> memoryview:
         """See storage.files."""
         self._disk.call("map", self._path)
