@@ -8,8 +8,10 @@ from typing import Final, NamedTuple
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import PeerMessage, StaleTerm
+from quorumlog.raft.base.short import Short
 from quorumlog.raft.replication.patience import Patience
 from quorumlog.raft.site import Site
+from quorumlog.raft.steady import Steady
 from quorumlog.raft.upkeep.vote_room import VoteRoom
 
 Handler = Callable[[str, int, PeerMessage, Buffer | None], None]  # peer, session, message, attachment
@@ -35,8 +37,6 @@ class Rule(NamedTuple):
     needs_state: bool = True  # a node that has lost its states drops it
     wakes: bool = True  # afterwards the next tick looks at every part
     hastens: bool = True  # it may bring the next deadline forward, without a tick
-    # Tried before `handle`, for a message of this node's term. True: it took the message; see steady.py.
-    at_once: Callable[[str, int, PeerMessage, Buffer | None], bool] | None = None
 
 
 # Any other message speaks of its term alone.
@@ -50,6 +50,7 @@ class Inbox:
         self,
         site: Site,
         table: Mapping[str | None, Rule],
+        steady: Steady,
         patience: Patience,
         vote_room: VoteRoom,
         look_around: Callable[[], None],
@@ -61,6 +62,7 @@ class Inbox:
         self._network = site.host.network
         self._clock = site.host.clock
         self._table = table
+        self._steady = steady
         self._patience = patience
         self._vote_room = vote_room
         self._look_around = look_around
@@ -74,15 +76,23 @@ class Inbox:
             return False
         if rule.is_regular:
             self._patience.heard(peer_id, self._clock())
-        at_once = rule.at_once
-        if at_once and message.term == self._engine.term and at_once(peer_id, session, message, attachment):
-            return False
         if rule.term is not TermRule.ANY and not self._is_of_this_term(peer_id, message, rule):
             return True
         rule.handle(peer_id, session, message, attachment)
         if rule.wakes:
             self._look_around()
         return rule.hastens
+
+    def receive_short(self, peer_id: str, session: int, short: Short, attachment: Buffer | None) -> bool:
+        """Offer a short message to steady.py. False: `receive` has to take it. Raises BadFrame."""
+        is_append, awaited, term, index, commit_index, clock_ms = short
+        if term != self._engine.term or self._sessions.get(peer_id) != session or self._states.is_lost:
+            return False
+        now = self._clock()
+        self._patience.heard(peer_id, now)
+        if is_append:
+            return self._steady.append(peer_id, session, index, commit_index, attachment, now)
+        return self._steady.acknowledged(peer_id, index, clock_ms, awaited, now)
 
     def _is_of_this_term(self, peer_id: str, message: PeerMessage, rule: Rule) -> bool:
         """Apply the term's rule. False: the handler must not take the message."""

@@ -20,6 +20,7 @@ class ReplicatedLog(Protocol):
     """See the module. Every call is made on one event loop."""
 
     on_applied: list[Callable[[], None]]  # called when entries were applied
+    on_taken_over: list[Callable[[], None]]  # called when `is_leader` has become true: no change of role
     on_role: list[Callable[[Role, int, str | None], None]]  # with role, term and leader
     on_voting: list[Callable[[], None]]  # called when `why_not_voting` changes
     on_alarms: list[Callable[[], None]]  # called when `alarms` changes

@@ -36,8 +36,7 @@ class Health:
         await self._set_reads(_NOT_SERVING)
         consensus = self._consensus
         consensus.on_role.append(lambda role, term, leader_id: self._look(LEADER))
-        # A leader begins to lead when it applies its first entry, which is no change of role.
-        consensus.on_applied.append(partial(self._look, LEADER))
+        consensus.on_taken_over.append(partial(self._look, LEADER))
         consensus.on_voting.append(partial(self._look, VOTER))
         consensus.on_alarms.append(partial(self._look, INTACT))
         for ability in ABILITIES:

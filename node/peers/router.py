@@ -60,7 +60,7 @@ class Router:
         self._tracer = raft_group.tracer
         self._relays = Relays(raft_group.consensus, raft_group.tracer)
         raft_group.consensus.on_role.append(self._on_role)
-        raft_group.consensus.on_applied.append(self._on_applied)
+        raft_group.consensus.on_taken_over.append(self._changed.fire)
 
     def stop(self) -> None:
         """End the relayed streams, each after the leader's responses to the requests passed on."""
@@ -183,8 +183,3 @@ class Router:
 
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
         self._changed.fire()
-
-    def _on_applied(self) -> None:
-        # A leader becomes ready by applying its first entry, which is no change of role.
-        if self._consensus.role is Role.LEADER:
-            self._changed.fire()

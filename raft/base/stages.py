@@ -42,6 +42,8 @@ class EntryTimes:
     queued_s: float = 0.0  # its first command came
 
 
+_MEASURE_COUNT: Final = 32  # entries at a time: that costs a write a third of measuring each at once
+
 UNTIMED: Final = EntryTimes()  # of what no stage was noted of
 
 
@@ -50,11 +52,24 @@ class Stages:
 
     def __init__(self, clock: Callable[[], float], node_id: str) -> None:
         """`node_id`: this node's."""
-        self.histograms = {stage: Histogram() for stage in Stage}
+        self._histograms = {stage: Histogram() for stage in Stage}
+        self._total = Histogram()
+        self._unmeasured: list[EntryTimes] = []
         self._clock = clock
         self._node_id = node_id
-        self._in_order = tuple(self.histograms.values())
         self._appended: dict[int, EntryTimes] = {}  # by raft index, ascending, until they are applied
+
+    @property
+    def histograms(self) -> dict[Stage, Histogram]:
+        """The durations of each stage."""
+        self._measure()
+        return self._histograms
+
+    @property
+    def total(self) -> Histogram:
+        """The durations from the append of this node's entries to their apply."""
+        self._measure()
+        return self._total
 
     def start_over(self) -> None:
         """A leadership begins, or ends."""
@@ -84,13 +99,24 @@ class Stages:
         times.applied_s = self._clock()
         return times
 
-    def measure(self, times: EntryTimes) -> None:
-        """Count the stages of an entry that was applied."""
-        appended_s, committed_s = times.appended_s, times.committed_s
-        if appended_s and committed_s:
-            synced_s = min(times.held_s.get(self._node_id, appended_s), committed_s)
-            queue, sync, replicate, apply = self._in_order
-            queue.add(appended_s - times.queued_s)
-            sync.add(synced_s - appended_s)
-            replicate.add(committed_s - synced_s)
-            apply.add(times.applied_s - committed_s)
+    def count(self, times: EntryTimes, appended_s: float) -> None:
+        """Count an entry of this node that was applied; its leadership may have ended since the append."""
+        if not times.appended_s:
+            self._total.add(times.applied_s - appended_s)
+            return
+        self._unmeasured.append(times)
+        if len(self._unmeasured) >= _MEASURE_COUNT:
+            self._measure()
+
+    def _measure(self) -> None:
+        queue, sync, replicate, apply = self._histograms.values()
+        for times in self._unmeasured:
+            appended_s, committed_s = times.appended_s, times.committed_s
+            self._total.add(times.applied_s - appended_s)
+            if committed_s:
+                synced_s = min(times.held_s.get(self._node_id, appended_s), committed_s)
+                queue.add(appended_s - times.queued_s)
+                sync.add(synced_s - appended_s)
+                replicate.add(committed_s - synced_s)
+                apply.add(times.applied_s - committed_s)
+        self._unmeasured.clear()

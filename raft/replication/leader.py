@@ -15,6 +15,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage, SnapshotReply
+from quorumlog.raft.base.short import SMALL_BYTES
 from quorumlog.raft.replication.admission import term_or_none
 from quorumlog.raft.replication.progress import BATCH_BYTES_MAX, Progress, State
 from quorumlog.raft.replication.snapshot_sender import SnapshotSender
@@ -239,11 +240,25 @@ class Leader:
             progress.refused()
         elif outcome == AppendReply.RESET:
             progress.reset(index, last_index)
-        commit_index = self._engine.commit_index
-        if self._peers.count(peer_id, progress.voter, commit_index):
+        self._count_reply(peer_id, progress, now)
+        return progress.is_due(last_index, self._engine.commit_index)
+
+    def on_acknowledged(self, peer_id: str, index: int, clock_ms: int, awaited: bool, now: float) -> bool:
+        """As `on_reply`, for a short message of a member about an entry of this log."""
+        progress = self.progress[peer_id]
+        progress.heard_at = progress.clock_read_at = now
+        progress.voter, progress.lacks_files = True, False
+        progress.awaited, progress.clock_ms, progress.synced = awaited, clock_ms, index
+        progress.matched(index)
+        if index > self._engine.applied_index:  # otherwise the next heartbeat's reply counts it
+            self._stages.held(peer_id, index, now)
+            self._count_reply(peer_id, progress, now)
+        return progress.is_due(self._journal.last_index, self._engine.commit_index)
+
+    def _count_reply(self, peer_id: str, progress: Progress, now: float) -> None:
+        if self._peers.count(peer_id, progress.voter, self._engine.commit_index):
             self._engine.heard_follower(peer_id, now)
             self._count(progress)
-        return progress.next <= last_index or (progress.awaited and progress.commit_sent < commit_index)
 
     def _contradicts(self, reply: AppendReply) -> bool:
         """Does the peer hold a committed entry that this log lacks?
@@ -268,7 +283,7 @@ class Leader:
         """A sync has finished here: count the replies that waited for it."""
         self._stages.held(self._node_id, self._log.durable_index, self._clock())
         for peer_id, progress in self.progress.items():
-            if progress.match > progress.counted and self.counts(peer_id):
+            if progress.match > self._engine.commit_index and self.counts(peer_id):
                 self._count(progress)
 
     def has_news(self) -> bool:
@@ -333,7 +348,10 @@ class Leader:
         self.replicate(now, heartbeat=heartbeat, confirm=confirm)
 
     def broadcast(self, frame: Frame) -> bool:
-        """Send the newest entry to the peers that have been sent all others. False: one of them has not."""
+        """Send the newest entry to the peers that have been sent all others. False: one of them has not.
+
+        Only for a small entry that follows one of this term, under the policy `always`.
+        """
         index, ready, are_all_ready = frame.index, [], True
         commit_index = self._engine.commit_index
         for peer_id, progress in self.progress.items():
@@ -343,10 +361,8 @@ class Leader:
                 ready.append(peer_id)
             elif peer_id in self._sessions:
                 are_all_ready = False
-        if ready:
-            self._network.broadcast(
-                ready, self._append_message(index - 1, 1, 0), (frame.header, *frame.parts)
-            )
+        short = True, False, frame.term, index - 1, commit_index, 0
+        self._network.send_short(ready, short, b"".join((frame.header, *frame.parts)))
         return are_all_ready
 
     def replicate(self, now: float, *, heartbeat: bool = False, confirm: bool = False) -> None:
@@ -372,6 +388,15 @@ class Leader:
                     next_push = min(next_push, self._push_at(progress, now))
         self._next_push_at = next_push
 
+    def announce_commit(self, now: float) -> None:
+        """Send a new commit index to the peers on which readers wait; the others get it with `replicate`."""
+        for progress in self.progress.values():
+            if progress.awaited:
+                self.replicate(now)
+                return
+            if progress.push_at is None:
+                progress.push_at = now + LAZY_PUSH_S
+
     def _push_at(self, progress: Progress, now: float) -> float:
         if progress.push_at is None:
             progress.push_at = now + LAZY_PUSH_S
@@ -389,13 +414,13 @@ class Leader:
     def _send_due(self, peer_id: str, progress: Progress, now: float) -> None:
         if progress.may_probe():
             progress.probed()
-            self._send_append(peer_id, progress.next - 1, [], 0, must_answer=True)
+            self._send_append(peer_id, progress.next - 1, [], 0, 0, must_answer=True)
             return
         sent = self._send_entries(peer_id, progress)
         is_due = progress.awaited or (progress.push_at is not None and now >= progress.push_at)
         news = is_due and progress.commit_sent < self._engine.commit_index
         if not sent and progress.state is State.REPLICATE and (news or self._must_answer):
-            self._send_append(peer_id, progress.next - 1, [], 0)
+            self._send_append(peer_id, progress.next - 1, [], 0, 0)
 
     def _send_entries(self, peer_id: str, progress: Progress) -> bool:
         sent = False
@@ -408,29 +433,33 @@ class Leader:
             except Damaged as error:  # heartbeats go on
                 self._alarms.damage(error)
                 break
-            self._send_append(peer_id, previous, buffers, count)
+            self._send_append(peer_id, previous, buffers, count, size)
             progress.sent(previous + count, size)
             sent = True
         return sent
 
     def _send_append(
-        self, peer_id: str, previous: int, buffers: Sequence[Buffer], count: int, *, must_answer: bool = False
+        self,
+        peer_id: str,
+        previous: int,
+        buffers: Sequence[Buffer],
+        count: int,
+        size: int,
+        *,
+        must_answer: bool = False,
     ) -> None:
+        engine, progress, policy = self._engine, self.progress[peer_id], self._durability.policy
         self._round += 1
-        message = self._append_message(
-            previous, count, self._round if must_answer or self._must_answer else 0
-        )
-        progress = self.progress[peer_id]
-        progress.commit_sent, progress.push_at = self._engine.commit_index, None
-        self._network.send(peer_id, message, buffers)
-
-    def _append_message(self, previous: int, count: int, round_number: int) -> PeerMessage:
-        """Return an AppendEntries, valid until the next call."""
-        engine, request = self._engine, self._request
-        term = self._message.term = engine.term
-        previous_term = term if previous >= engine.no_op_index else self._journal.term_at(previous)
+        number = self._round if must_answer or self._must_answer else 0
+        progress.commit_sent, progress.push_at = engine.commit_index, None
+        is_own = previous >= engine.no_op_index
+        if is_own and not number and count <= 1 and size <= SMALL_BYTES and policy == entry_pb2.SYNC_ALWAYS:
+            short = True, False, engine.term, previous, engine.commit_index, 0
+            self._network.send_short((peer_id,), short, b"".join(buffers))
+            return
+        previous_term = engine.term if is_own else self._journal.term_at(previous)
         assert previous_term is not None, f"entry {previous} before a message is not here"
+        self._message.term, request = engine.term, self._request
         request.previous_index, request.previous_term, request.count = previous, previous_term, count
-        request.commit_index, request.round = engine.commit_index, round_number
-        request.sync_policy = self._durability.policy
-        return self._message
+        request.commit_index, request.round, request.sync_policy = engine.commit_index, number, policy
+        self._network.send(peer_id, self._message, buffers)

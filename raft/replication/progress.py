@@ -127,6 +127,10 @@ class Progress:
         """May entries be sent (there being any)?"""
         return self.state is _REPLICATE and self._in_flight_bytes < self._window
 
+    def is_due(self, last_index: int, commit_index: int) -> bool:
+        """Is there an entry to send, or a commit index for which a reader waits there?"""
+        return self.next <= last_index or (self.awaited and self.commit_sent < commit_index)
+
     def probed(self) -> None:
         self._awaiting_probe = True
 

@@ -11,7 +11,9 @@ from quorumlog.proto.peer_pb2 import Hello, PeerMessage
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import NotLeader, RaftError
 from quorumlog.raft.base.peer_identity import PeerIdentity
+from quorumlog.raft.base.short import Short, expand
 from quorumlog.raft.replica import Replica
+from quorumlog.raft.shell.guard import Guard
 
 logger = logging.getLogger(__name__)
 
@@ -23,12 +25,15 @@ class PeerSessions:
     - `why_refused`: the reason that a peer gave last for refusing this node; empty: none does.
     """
 
-    def __init__(self, replica: Replica, happened: Callable[[Callable[[], object]], None]) -> None:
+    def __init__(
+        self, replica: Replica, guard: Guard, happened: Callable[[Callable[[], object]], None]
+    ) -> None:
         """`happened` runs a piece of the replica; see Consensus._happened."""
         self.connected: set[str] = set()
         self.listeners: dict[str, dict[str, str]] = {}
         self.why_refused = ""
         self._replica = replica
+        self._guard = guard
         self._happened = happened
         self._heard: set[str] = set()  # peers that have said something in their current session
 
@@ -88,3 +93,10 @@ class PeerSessions:
             self.why_refused = ""
             self._replica.alarms.raised.discard(Alarm.REFUSED)
         self._happened(partial(self._replica.receive, peer_id, session, message, attachment))
+
+    def short_received(self, peer_id: str, session: int, short: Short, attachment: Buffer | None) -> None:
+        if (
+            self._guard.run(partial(self._replica.receive_short, peer_id, session, short, attachment))
+            is False
+        ):
+            self.message_received(peer_id, session, expand(short, bool(attachment)), attachment)

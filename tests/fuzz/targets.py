@@ -34,6 +34,7 @@ from quorumlog.proto.token import BadToken, Token
 from quorumlog.proto.wire import frames as client_wire
 from quorumlog.proto.wire.frames import Splitter
 from quorumlog.raft.base.errors import DamagedHardState
+from quorumlog.raft.base.short import expand
 from quorumlog.raft.engine.hard_state import Saved
 from quorumlog.raft.network.wire import ATTACHMENT_BYTES_MAX, Decoder, WireError, encode
 from quorumlog.storage.errors import Damaged, UnknownVersion, WrongIdentity
@@ -231,7 +232,8 @@ def _decode_wire(raw: bytes) -> object:
         buffer[:count] = raw[position : position + count]
         messages += decoder.received(count)
         position += count
-    for message, attachment in messages:
+    for decoded, attachment in messages:
+        message = expand(decoded, bool(attachment)) if isinstance(decoded, tuple) else decoded
         if attachment is not None and message.WhichOneof("message") == "append_entries":
             list(iterate_frames(bytes(attachment), message.append_entries.previous_index + 1))
     return messages

@@ -251,7 +251,7 @@ OURS: Final[Sequence[Mutant]] = (
         name="an-entry-after-a-gap-is-taken",
         path="raft/steady.py",
         function="Steady.append",
-        before="or request.previous_index != last",
+        before="or not (previous == journal.last_index == claim.index and matches(journal, previous, term))",
         after="",
         tests=("tests/raft/test_steady.py",),
         runs=Runs("late"),

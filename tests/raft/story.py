@@ -20,11 +20,10 @@ from quorumlog.node.config.retention_limits import KEEP_EVERYTHING, RetentionLim
 from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, PeerMessage, SegmentFile
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.network.wire import PREFIX
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import LogOptions
-from tests.simulation.network import Conditions
+from tests.simulation.network import Conditions, message_in
 from tests.simulation.script import Cluster, Node
 from tests.support.simulated_disk import Step
 from tests.support.transcript import check_transcript, short
@@ -247,8 +246,7 @@ class Story(Cluster):
         self.line([name], text)
 
     def _sent(self, sender: str, receiver: str, data: bytes, *, is_lost: bool) -> None:
-        end = PREFIX.size + PREFIX.unpack_from(data)[0]
-        message = PeerMessage.FromString(data[PREFIX.size : end])
+        message, end = message_in(data)
         kind = message.WhichOneof("message") or ""
         if kind in HIDDEN or (kind == "hello" and not self.shows_hellos):
             return

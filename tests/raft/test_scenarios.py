@@ -129,13 +129,11 @@ class TestOrdinaryDays:
         committed(cluster, leader)
         cluster.run(0.3)  # the entry that binds the nodes to their directories is on disk, too
         leader.disk_delay = (0.004, 0.004)
-        before = up(leader).proposer.histogram.cumulative()
+        before = up(leader).site.stages.total.cumulative()
         committed(cluster, leader, 10)
         took = {
             bound: now - then
-            for (bound, then), (_, now) in zip(
-                before, up(leader).proposer.histogram.cumulative(), strict=True
-            )
+            for (bound, then), (_, now) in zip(before, up(leader).site.stages.total.cumulative(), strict=True)
         }
         assert (took["0.0025"], took["0.005"]) == (0, 10)
 

@@ -62,7 +62,7 @@ def test_a_new_leadership_starts_over() -> None:
 def test_the_stages_add_up_to_the_whole(held: dict[str, float], sync_s: float, replicate_s: float) -> None:
     """A weaker policy may wait for no sync of the leader."""
     stages = Stages(Clock(), "n1")
-    stages.measure(EntryTimes(2.0, held, 4.5, 5.0, queued_s=1.5))
+    stages.count(EntryTimes(2.0, held, 4.5, 5.0, queued_s=1.5), 2.0)
     assert {stage.value: histogram.sum_s for stage, histogram in stages.histograms.items()} == {
         "queue": 0.5,
         "sync": sync_s,
@@ -73,7 +73,7 @@ def test_the_stages_add_up_to_the_whole(held: dict[str, float], sync_s: float, r
 
 def test_an_entry_without_times_is_not_measured() -> None:
     stages = Stages(Clock(), "n1")
-    stages.measure(EntryTimes())
+    stages.count(EntryTimes(), 0.0)
     assert not any(sum(histogram.counts) for histogram in stages.histograms.values())
 
 
@@ -82,12 +82,12 @@ def test_a_slow_disk_of_the_leader_is_seen_in_its_stage_alone() -> None:
     cluster.start()
     leader = settled(cluster)
     cluster.run(1.0)
-    stages = up(leader).site.stages.histograms
-    before = {stage: histogram.sum_s for stage, histogram in stages.items()}
+    stages = up(leader).site.stages
+    before = {stage: histogram.sum_s for stage, histogram in stages.histograms.items()}
     leader.disk_delay = (0.2, 0.2)
     outcomes = cluster.propose(leader)
     cluster.run(1.0)
     assert isinstance(outcomes[0], Committed)
-    took = {stage: histogram.sum_s - before[stage] for stage, histogram in stages.items()}
+    took = {stage: histogram.sum_s - before[stage] for stage, histogram in stages.histograms.items()}
     assert took[Stage.SYNC] >= 0.2
     assert took[Stage.REPLICATE] < 0.1, "the others had written it meanwhile"

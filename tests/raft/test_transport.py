@@ -13,12 +13,13 @@ from typing import Any
 import pytest
 import uvloop
 
-from quorumlog.proto.peer_pb2 import AppendEntries, Hello, PeerMessage
+from quorumlog.proto.entry_pb2 import SYNC_ALWAYS
+from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, Hello, PeerMessage
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.network import transport as module
 from quorumlog.raft.network.transport import Transport
-from quorumlog.raft.network.wire import encode
+from quorumlog.raft.network.wire import encode, encode_short
 
 
 def free_port() -> int:
@@ -67,6 +68,9 @@ class Listener:
     ) -> None:
         self.messages.append((peer_id, session, message, None if attachment is None else bytes(attachment)))
         self._changed.set()
+
+    def short_received(self, peer_id, session, short, attachment):
+        self.message_received(peer_id, session, short, attachment)
 
     async def until(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(20):
@@ -129,6 +133,42 @@ async def test_messages_go_both_ways_with_their_attachments(pair: Pair) -> None:
     peer, _, message, attachment = pair.listeners[1].messages[0]
     assert (peer, message.append_entries.count, attachment) == ("n1", 2, body + body)
     assert pair.listeners[0].messages[0][2].term == 2
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_a_short_message_is_expanded_for_a_peer_of_an_older_release(pair, is_older, monkeypatch):
+    if is_older:
+        monkeypatch.setattr(module, "Hello", lambda takes_short, **fields: Hello(**fields))
+    first, _ = await both_up(pair)
+    append, ack = (True, False, 3, 10, 8, 0), (False, True, 3, 11, 0, 1234)
+    first.send_short(["n2", "absent"], append, b"frame")
+    first.send_short(["n2"], ack)
+    await pair.listeners[1].until(lambda: len(pair.listeners[1].messages) == 2)
+    if is_older:
+        request = AppendEntries(
+            previous_index=10, previous_term=3, commit_index=8, count=1, sync_policy=SYNC_ALWAYS
+        )
+        reply = AppendReply(
+            outcome=AppendReply.MATCHED,
+            index=11,
+            entry_term=3,
+            voter=True,
+            awaited=True,
+            clock_ms=1234,
+            synced_index=11,
+        )
+        append, ack = PeerMessage(term=3, append_entries=request), PeerMessage(term=3, append_reply=reply)
+    assert [each[2:] for each in pair.listeners[1].messages] == [(append, b"frame"), (ack, None)]
+
+
+async def test_a_short_message_before_a_hello_ends_the_connection(pair):
+    second = await pair.start(1)
+    host, port = second.address.split(":")
+    reader, writer = await asyncio.open_connection(host, int(port))
+    writer.write(encode_short((False, False, 1, 1, 0, 0), b""))
+    assert await asyncio.wait_for(reader.read(), module.HELLO_TIMEOUT_S) == b""
+    assert not pair.listeners[1].messages
+    writer.close()
 
 
 async def test_a_lost_connection_is_dialled_again_with_a_new_session_number(pair: Pair) -> None:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.peer_pb2 import AppendEntries, PeerMessage, Vote
 from quorumlog.raft.network import wire
-from quorumlog.raft.network.wire import Decoder, WireError, encode
+from quorumlog.raft.network.wire import Decoder, WireError, encode, encode_short
 
 Messages = list[tuple[PeerMessage, bytes | None]]
 
@@ -44,6 +44,23 @@ def test_messages_survive_any_segmentation(bodies: list[bytes], cuts: list[int])
     ]
     data = b"".join(b"".join(encode(message, [body] if body else [])) for message, body in sent)
     assert feed(Decoder(), data, cuts) == sent
+
+
+def test_short_messages_survive_any_segmentation_among_the_others():
+    append, ack = (True, False, 7, 2**63, 5, 0), (False, True, 7, 9, 0, -1)
+    vote = PeerMessage(term=7, vote=Vote())
+    data = encode_short(append, b"frame") + b"".join(encode(vote)) + encode_short(ack, b"")
+    for size in range(1, len(data) + 1):
+        assert feed(Decoder(), data, [size] * len(data)) == [(append, b"frame"), (vote, None), (ack, None)]
+
+
+def test_every_flipped_bit_of_a_short_message_is_refused():
+    data = encode_short((False, False, 7, 9, 0, 1234), b"")
+    for bit in range(8 * 8, 8 * len(data)):  # from the checksum on
+        flipped = bytearray(data)
+        flipped[bit // 8] ^= 1 << bit % 8
+        with pytest.raises(WireError, match="checksum"):
+            feed(Decoder(), bytes(flipped), [])
 
 
 def test_every_byte_of_its_own() -> None:

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import PeerMessage
-from quorumlog.raft.network.wire import PREFIX
+from quorumlog.raft.base.short import expand
+from quorumlog.raft.network.wire import PREFIX, SHORT, SHORT_SIZE
 from tests.simulation.events import get_running
 from tests.simulation.loop import SimulatedLoop
 from tests.support.simulated_disk import PowerCut
@@ -160,7 +161,7 @@ class End(asyncio.Transport):
 
     def _show(self, observers: Sequence[Observer], data: bytes) -> None:
         if observers:
-            message, end = _message_in(data)
+            message, end = message_in(data)
             for observer in tuple(observers):
                 observer(self, message, len(data) - end)
 
@@ -282,7 +283,7 @@ class Network:
 
     def watch(self, sender: str, receiver: str, data: bytes) -> bytes | None:
         """Show a message (each write is one) to the observers; return the bytes to send, None: nothing."""
-        message, end = _message_in(data)
+        message, end = message_in(data)
         attachment = data[end:]
         if self.trace_messages and not message.HasField("hello"):
             text = " ".join(str(message).split())
@@ -360,9 +361,13 @@ class Network:
                 self.at(self.now + self.delay(), end.loop, end.release)
 
 
-def _message_in(data: bytes) -> tuple[PeerMessage, int]:
+def message_in(data: bytes) -> tuple[PeerMessage, int]:
     """Return the message of one write, and where its attachment begins."""
-    end = PREFIX.size + PREFIX.unpack_from(data)[0]
+    size = PREFIX.unpack_from(data)[0]
+    if size == SHORT_SIZE:
+        end = PREFIX.size + SHORT.size
+        return expand(SHORT.unpack(data[PREFIX.size : end]), len(data) > end), end
+    end = PREFIX.size + size
     return PeerMessage.FromString(data[PREFIX.size : end]), end
 
 

@@ -60,6 +60,7 @@ class LocalConsensus:
         self.loop_watch = LoopWatch(self)
         self.on_applied: list[Callable[[], None]] = []
         self.is_awaited: Callable[[], bool] = lambda: False
+        self.on_taken_over: list[Callable[[], None]] = []
         self.on_role: list[Callable[[Role, int, str | None], None]] = []
         self.on_voting: list[Callable[[], None]] = []
         self.why_not_voting: str | None = None
@@ -105,6 +106,8 @@ class LocalConsensus:
         self._append(KIND_NO_OP, [b""])
         self.is_leader = True
         self._tell_applied()
+        for listener in self.on_taken_over:
+            listener()
 
     def follow(self, leader_id: str, address: str | None) -> None:
         """Follow another leader, or one with an unknown address."""
