@@ -16,11 +16,13 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from functools import lru_cache
 
 from google.protobuf.message import DecodeError
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import Buffer
+from quorumlog.proto.encode import varint
 
 _SIZE = struct.Struct("<I")
 SIZE_BYTES = _SIZE.size
@@ -42,6 +44,21 @@ def command_fragment(command: entry_pb2.Command) -> bytes:
     return entry_pb2.EntryHeader(commands=[command]).SerializeToString()
 
 
+def append_fragment(topic_id: int, partition: int, batch_header: bytes) -> bytes:
+    """Return the `command_fragment` of a command that appends one batch, from its serialized header."""
+    return _before_batch(topic_id, partition, len(batch_header)) + batch_header
+
+
+@lru_cache(maxsize=4096)
+def _before_batch(topic_id: int, partition: int, size: int) -> bytes:
+    head = (
+        entry_pb2.Append(topic_id=topic_id, partition=partition).SerializeToString() + b"\x1a" + varint(size)
+    )
+    for tag in (b"\x0a", b"\x0a", b"\x1a"):  # Operation.append, Command.operations, EntryHeader.commands
+        head = tag + varint(len(head) + size) + head
+    return head
+
+
 def entry_parts(
     time_ms: int, feature_level: int, fragments: Sequence[bytes], bodies: Sequence[bytes]
 ) -> list[bytes]:
@@ -59,9 +76,8 @@ def parse_entry(payload: Buffer) -> tuple[entry_pb2.EntryHeader, int]:
     end = SIZE_BYTES + size
     if end > len(payload):
         raise BadEntry(f"header size: at most {len(payload) - SIZE_BYTES}, got {size}")
-    header = entry_pb2.EntryHeader()
     try:
-        header.ParseFromString(bytes(memoryview(payload)[SIZE_BYTES:end]))
+        header = entry_pb2.EntryHeader.FromString(bytes(payload[SIZE_BYTES:end]))
     except DecodeError as error:
         raise BadEntry(f"header: {error}") from error
     return header, end

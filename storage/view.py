@@ -72,7 +72,7 @@ class BatchRow(NamedTuple):
         position: int,
     ) -> BatchRow:
         """Return the row of a batch whose body stands at `position` of its segment's .log."""
-        return cls(
+        fields = (
             raft_index,
             base_offset,
             append_time_ms,
@@ -90,6 +90,7 @@ class BatchRow(NamedTuple):
             header.codec,
             ROW_ENCRYPTED if header.key_id else 0,
         )
+        return tuple.__new__(cls, fields)
 
     def header(self) -> batch_pb2.BatchHeader:
         """Return the batch's header as its producer sent it (offset deltas of a cleaned one excepted)."""

@@ -29,6 +29,7 @@ class Stopwatch:
         self._machine = machine
         self._is_current = is_current
         self._caught_up: tuple[int, float] | None = None  # the applied index then, and the monotonic time
+        self._clock: Callable[[], float]  # once it has caught up
         machine.on_time = self._on_time
         machine.on_replaced = self._on_replaced
         consensus.on_applied.append(self._on_applied)
@@ -48,11 +49,12 @@ class Stopwatch:
 
     def _on_applied(self) -> None:
         if self._caught_up is None and self._is_current():
+            self._clock = asyncio.get_running_loop().time  # finding the loop costs a system call
             self._caught_up = self._machine.applied_index, monotonic_ms()
 
     def _on_time(self, raft_index: int, time_ms: int) -> None:
         if self._caught_up is not None:
-            self.apply_times.add(raft_index, time_ms, monotonic_ms())
+            self.apply_times.add(raft_index, time_ms, self._clock() * 1000)
 
     def _on_replaced(self) -> None:
         self._caught_up, self.apply_times = None, ApplyTimes()

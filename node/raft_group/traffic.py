@@ -53,4 +53,4 @@ class Traffic:
             if self._topics.with_id(topic_id) is None:
                 self._by_id.pop(topic_id, None)
             else:
-                self.of(topic_id).bytes_in += size
+                (self._by_id.get(topic_id) or self.of(topic_id)).bytes_in += size

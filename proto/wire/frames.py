@@ -44,6 +44,9 @@ class Kind(IntEnum):
     PONG = 13  # node
 
 
+MESSAGE: Final = Kind.MESSAGE  # looking up a member of an enum is slow in Python 3.11
+
+
 class BadFrame(Exception):
     """The bytes are no frames: the other side speaks something else."""
 

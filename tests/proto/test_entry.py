@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumlog.proto import entry_pb2
+from quorumlog.proto import batch_pb2, entry_pb2
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.proto.entry import BadEntry, command_fragment, entry_parts, parse_entry
+from quorumlog.proto.entry import BadEntry, append_fragment, command_fragment, entry_parts, parse_entry
 
 
 def create(name: str) -> entry_pb2.Command:
@@ -49,3 +49,11 @@ def test_checksums_are_the_known_ones() -> None:
     assert crc32c(b"") == 0
     assert masked(crc32c(b"")) == 0xA282EAD8
     assert masked(0xFFFFFFFF) == (0xFFFFFFFF + 0xA282EAD8) & 0xFFFFFFFF
+
+
+@given(st.integers(0, 2**64 - 1), st.integers(0, 2**32 - 1), st.integers(0, 200))
+def test_the_fragment_of_an_append_is_that_of_protobuf(topic_id, partition, deltas):
+    header = batch_pb2.BatchHeader(count=1, offset_deltas=range(deltas))
+    append = entry_pb2.Append(topic_id=topic_id, partition=partition, batch=header)
+    command = entry_pb2.Command(operations=[entry_pb2.Operation(append=append)])
+    assert append_fragment(topic_id, partition, header.SerializeToString()) == command_fragment(command)

@@ -42,22 +42,20 @@ class AppendRequest:
     topic: Topic
     partition: int
     header: batch_pb2.BatchHeader
+    packed_header: bytes  # serialized
     body: bytes
     key_hashes: tuple[int, ...] = ()
     key_id: int = 0  # of the encryption key that the hashes were made with
 
-    def write_to(self, append: entry_pb2.Append, raft_group: RaftGroup) -> None:
-        """Fill in the entry's message: it is one of many thousands, and each further copy would cost 2 us."""
+    def operation(self, raft_group: RaftGroup) -> entry_pb2.Operation:
+        """Return the operation, for a command with others."""
+        operation = entry_pb2.Operation()
+        append = operation.append
         append.topic_id = self.topic.topic_id
         append.partition = self.partition
         append.batch.CopyFrom(self.header)
         if self.key_hashes and self.key_id == raft_group.encryption.key_id:
             append.key_hashes.extend(self.key_hashes)
-
-    def operation(self, raft_group: RaftGroup) -> entry_pb2.Operation:
-        """Return the operation, for a command with others."""
-        operation = entry_pb2.Operation()
-        self.write_to(operation.append, raft_group)
         return operation
 
     @classmethod
@@ -75,8 +73,9 @@ class AppendRequest:
         header = batch.header
         body = batch.body  # protobuf makes the bytes object here: ask once
         check_batch_header(header, body, max_batch_bytes=limits.batch_bytes)
-        _check_sizes(header, limits.record_bytes)
-        return cls(place.topic, place.number, header, body)
+        packed = header.SerializeToString()
+        _check_sizes(header, len(packed), limits.record_bytes)
+        return cls(place.topic, place.number, header, packed, body)
 
     def needs_contents(self, call: Call) -> bool:
         """Do the checks have to decode the batch? Then use `of`."""
@@ -131,13 +130,12 @@ def guarded_records(batches: Iterable[service_pb2.TopicBatch], raft_group: RaftG
     )
 
 
-def _check_sizes(header: batch_pb2.BatchHeader, record_bytes: int) -> None:
-    size = header.ByteSize()
+def _check_sizes(header: batch_pb2.BatchHeader, size: int, record_bytes: int) -> None:
     if size > _HEADER_BYTES_MAX:
         raise Refusal(Reason.BAD_BATCH, f"header: at most {_HEADER_BYTES_MAX} bytes, got {size}")
     # Nothing here decodes the body, but a body longer than all its records may be has one that is.
     longest = header.count * (record_bytes + _RECORD_OVERHEAD_BYTES)
-    if header.codec == batch_pb2.CODEC_NONE and header.body_size > longest:
+    if header.body_size > longest and header.codec == batch_pb2.CODEC_NONE:
         raise BatchTooLarge(
             f"record: at most {record_bytes} bytes, but {header.count} take {header.body_size} bytes"
         )

@@ -115,7 +115,10 @@ class GroupKeeper:
 
     def _on_applied(self) -> None:
         groups, topics = self._machine.groups, self._machine.topics
-        moved = [group_id for group_id, moves in groups.take_changed().items() if moves]
+        changed = groups.take_changed()
+        if not (changed or groups.settles) and topics.version == self._topics_seen:
+            return
+        moved = [group_id for group_id, moves in changed.items() if moves]
         for group_id in moved:
             found = groups.find(group_id)
             self.readers.follow(group_id, None if isinstance(found, Refused) else found)

@@ -15,7 +15,7 @@ from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.link import Leader, ProduceStream, lost, refusal
 from quorumlog.proto import service_pb2
 from quorumlog.proto.wire.connection import WireConnection
-from quorumlog.proto.wire.frames import CALL_HEADER, NO_FORWARD, ROOM, BadFrame, Frame, Kind
+from quorumlog.proto.wire.frames import CALL_HEADER, MESSAGE, NO_FORWARD, ROOM, BadFrame, Frame, Kind
 from quorumlog.proto.wire.stream import Stream, StreamEnded
 
 # A node whose network is cut says nothing. While something is awaited it is asked after this silence, and
@@ -122,7 +122,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
     def received(self, frame: Frame) -> None:
         """See WireConnection."""
         kind, number, payload = frame
-        if kind == Kind.MESSAGE:
+        if kind == MESSAGE:
             if (stream := self._streams.get(number)) is not None:
                 stream.arrived(payload)
         elif kind == Kind.RESPONSE:
