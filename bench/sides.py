@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, Protocol
@@ -139,15 +139,18 @@ def log_stub(channel: grpc.aio.Channel) -> Any:
 
 
 @asynccontextmanager
-async def our_side(directory: Path, count: int = 3, settings: Settings = USUAL) -> AsyncIterator[Ours]:
-    """Start nodes, wait until they follow a leader, and stop them at the end."""
-    cluster = ProcessCluster(directory, free_addresses(count))
+async def our_side(
+    directory: Path, count: int = 3, settings: Settings = USUAL, *, tls: bool = False, wire: bool = True
+) -> AsyncIterator[Ours]:
+    """Start nodes, wait until they follow a leader, and stop them at the end. `wire`: offer the fast wire."""
+    addresses = [each if wire else replace(each, wire="") for each in free_addresses(count)]
+    cluster = ProcessCluster(directory, addresses, tls=tls)
     for node in cluster:
         node.environment = environment_of(settings)
     async with (
         cluster as nodes,
         ClusterObserver(nodes) as observer,
-        AsyncClient(nodes.servers, connect_timeout_ms=30_000) as client,
+        AsyncClient(nodes.servers, connect_timeout_ms=30_000, tls=nodes.tls) as client,
     ):
         ours = Ours(nodes, observer, client, itertools.count(1))
         await ours.settled()

@@ -9,7 +9,9 @@ The first line of stdout names the cases that this commit can run.
 from __future__ import annotations
 
 import asyncio
+import statistics
 import sys
+import tempfile
 import time
 import uuid
 from collections.abc import Awaitable, Callable
@@ -18,6 +20,7 @@ from typing import Any
 
 import uvloop
 
+import quorumlog
 from quorumlog.client import AsyncClient, AsyncConsumer, AsyncProducer
 
 VALUE = bytes(100)
@@ -52,12 +55,27 @@ class UsualWork:
             "process": (self._process, "process"),
         }
         self.cases |= {name: case for name, (case, method) in in_groups.items() if hasattr(client, method)}
+        if hasattr(quorumlog, "open_async"):
+            self.cases["embedded"] = self._embedded
         self.began_s = 0.0
 
     async def _awaited(self) -> int:
         for _ in range(AWAITED):
             await self._producer.send("single", VALUE)
         return AWAITED
+
+    async def _embedded(self) -> int:
+        """Append to an embedded log, one record at a time. The rate is the inverse of the median latency."""
+        times_s = []
+        with tempfile.TemporaryDirectory() as directory:
+            async with quorumlog.open_async(directory) as log, log.producer() as producer:
+                await log.ensure_topic("single")
+                for _ in range(5 * AWAITED):
+                    began_s = time.perf_counter()
+                    await producer.send("single", VALUE)
+                    times_s.append(time.perf_counter() - began_s)
+        self.began_s = time.perf_counter() - statistics.median(times_s) * len(times_s)
+        return len(times_s)
 
     async def _concurrent(self) -> int:
         async def one() -> None:

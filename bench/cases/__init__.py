@@ -55,6 +55,7 @@ class Case:
 CASES = (
     Case(("produce-awaited",), writes.awaited),
     Case(("produce-keyed",), writes.keyed),
+    Case(("produce-transports",), writes.transports),
     Case(("produce-busy",), writes.awaited_busy),
     Case(("produce-calls",), calls.produces),
     Case(("produce-at-rate",), writes.at_rate),

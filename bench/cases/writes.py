@@ -16,8 +16,8 @@ from bench.floor import floor
 from bench.load.writers import Write, writer
 from bench.measure import Sample, closed_loop, open_loop
 from bench.result import Limit, Result
-from bench.run import Run, Sides
-from bench.sides import Side
+from bench.run import Once, Run, Sides
+from bench.sides import Side, our_side
 
 PAYLOAD = bytes(100)
 _PEERS = ("etcd", "nats")
@@ -89,6 +89,26 @@ async def keyed(run: Run) -> Sequence[Result]:
             "one partition"
         )
         return [run.result("produce-keyed", "ms", "lower", series, Sides(ours), what)]
+
+
+async def transports(run: Run) -> Sequence[Result]:
+    """Measure one write at a time with TLS and over gRPC, beside the fast wire without TLS."""
+    variants = {"TLS": (True, True), "gRPC": (False, False), "gRPC with TLS": (True, False)}
+    async with AsyncExitStack() as stack:
+        usual = await stack.enter_async_context(run.ours())
+        clusters = {usual.name: usual}
+        for name, (tls, wire) in variants.items():
+            directory = stack.enter_context(run.new_directory())
+            clusters[name] = await stack.enter_async_context(our_side(directory, tls=tls, wire=wire))
+        works: dict[str, Once] = {}
+        for name, ours in clusters.items():
+            producer = await stack.enter_async_context(ours.client.producer())
+            works[name] = partial(_singly, partial(producer.send, await ours.target()), ours.pids)
+        what = (
+            f"100 B, one at a time, {_COUNT} per repeat; value is the median latency on the fast wire; "
+            "TLS: mutual, for the client and between the nodes"
+        )
+        return [run.result("produce-transports", "ms", "lower", await run.in_turn(works), Sides(usual), what)]
 
 
 async def _singly(write: Write, pids: Sequence[int]) -> Sample:
