@@ -38,8 +38,8 @@ class Platform(Protocol):
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], position: int) -> int:
         """Write buffers one after another; return how many bytes were taken."""
 
-    def location(self, descriptor: int) -> bytes | None:
-        """Return the file's present path; None: it has none, or the system does not say."""
+    def is_linked(self, descriptor: int) -> bool:
+        """Return whether the file still has a name."""
 
     def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
         """Return that many bytes if the page cache has them; None otherwise."""
@@ -68,13 +68,14 @@ class Linux:
         """See Platform."""
         return os.pwritev(descriptor, buffers, position)
 
-    def location(self, descriptor: int) -> bytes | None:
-        """See Platform."""
+    def is_linked(self, descriptor: int) -> bool:
+        """Avoid fstat: from Linux 6.13 on, it makes the next write dirty the inode, which slows its sync."""
         try:
-            path = os.readlink(b"/proc/self/fd/%d" % descriptor)
+            if not os.readlink(b"/proc/self/fd/%d" % descriptor).endswith(b" (deleted)"):
+                return True
         except OSError:  # there is no /proc
-            return None
-        return None if path.endswith(b" (deleted)") else path
+            pass
+        return os.fstat(descriptor).st_nlink > 0
 
     def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
         """See Platform."""
@@ -126,9 +127,9 @@ class PlainPosix:
         """Join the buffers: one write more costs more than a copy."""
         return os.pwrite(descriptor, b"".join(buffers), position)
 
-    def location(self, descriptor: int) -> bytes | None:
-        """There is no way to ask."""
-        return None
+    def is_linked(self, descriptor: int) -> bool:
+        """See Platform."""
+        return os.fstat(descriptor).st_nlink > 0
 
     def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
         """There is no way to ask."""

@@ -28,10 +28,12 @@ FILE_SYSTEMS: Final = {
     0x794C7630: "overlay",
 }
 
+_AT_FDCWD: Final = -100
 _AT_EMPTY_PATH: Final = 0x1000
 _STATX_INO: Final = 0x100
 _STATX_BTIME: Final = 0x800
 _BUFFER_BYTES: Final = 256  # of struct statx, and more than any struct statfs
+_StatxBuffer: Final = ctypes.c_char * _BUFFER_BYTES
 _MASK: Final = struct.Struct("<I")  # at 0
 _INODE: Final = struct.Struct("<Q")  # at 32
 _BORN: Final = struct.Struct("<qI")  # at 80: seconds, nanoseconds
@@ -92,6 +94,19 @@ def stamp_of(descriptor: int) -> Stamp:
     if not mask & _STATX_INO or not mask & _STATX_BTIME:
         return NO_STAMP
     return Stamp(inode, seconds * 10**9 + nanoseconds)
+
+
+def inode_at(path: bytes, descriptor: int = _AT_FDCWD) -> bytes | None:
+    """Return inode and device of a path, or of the descriptor if it is empty; None: there is no answer.
+
+    Not os.stat: from Linux 6.13 on, asking for a file's times makes its next write dirty the inode, which
+    slows the sync.
+    """
+    buffer = _StatxBuffer()
+    if _libc is None or _libc.statx(descriptor, path, _AT_EMPTY_PATH, _STATX_INO, buffer):
+        return None
+    raw = buffer.raw
+    return raw[32:40] + raw[136:144] if _MASK.unpack_from(raw)[0] & _STATX_INO else None
 
 
 def _load() -> ctypes.CDLL | None:

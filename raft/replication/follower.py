@@ -55,7 +55,7 @@ class Follower:
         self._message = PeerMessage()  # reused: building one costs more than filling it in
         self._answer_part = self._message.append_reply
         self.said_awaited = False  # in the newest reply
-        self._said_complete = False  # in the newest full one: it votes, and lacks no file
+        self._said_voter = False  # at the newest full one, it voted and was no learner
         self.claim: Claim | None = None
 
     def forget_claim(self) -> None:
@@ -174,7 +174,7 @@ class Follower:
             claim.answered = index
         log = self._site.log
         is_usual = not round_number and entry_term == claim.term and index == log.durable_index
-        if is_usual and self._said_complete and not log.archive.missing:
+        if is_usual and self._said_voter and not log.archive.missing:
             awaited = self.said_awaited = self._is_awaited()
             short = False, awaited, entry_term, index, 0, self._wall_clock_ms()
             self._network.send_short((claim.leader_id,), short)
@@ -189,8 +189,8 @@ class Follower:
         reply.voter, reply.synced_index = self._hard_state.voter, site.log.durable_index
         reply.awaited = self.said_awaited = self._is_awaited()
         reply.clock_ms = self._wall_clock_ms()
-        lacks_files = reply.lacks_files = site.lacks_files or site.lacks_archive_files
-        self._said_complete = self._hard_state.voter and not lacks_files
+        reply.lacks_files = site.lacks_files or site.lacks_archive_files
+        self._said_voter = self._hard_state.voter and not site.members.is_learner(site.config.node_id)
         self._message.term = self._engine.term
         self._network.send(peer_id, self._message)
 

@@ -80,6 +80,22 @@ def test_nothing_is_durable_in_a_directory_that_is_gone(deed: Callable[[Path], N
     log.close()
 
 
+def test_nothing_is_durable_once_a_symbolic_link_leads_to_a_copy(tmp_path):
+    (tmp_path / "disk1").mkdir()
+    (link := tmp_path / "data").symlink_to("disk1")
+    log = Log.open(link / "group-0", IDENTITY, options=OPTIONS)
+    fill(log, 1)
+    assert log.sync() == 1
+    shutil.copytree(tmp_path / "disk1", tmp_path / "disk2")
+    link.unlink()
+    link.symlink_to("disk2")
+    fill(log, 1)
+    with pytest.raises(DirectoryGone):
+        log.sync()
+    assert log.durable_index == 1
+    log.close()
+
+
 def test_a_directory_that_is_there_is_no_reason_to_stop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -545,9 +545,9 @@ class SimulatedFile:
         """See storage.files."""
         return self._disk.names.get(self._inode.path) is self._inode
 
-    def location(self) -> bytes | None:
+    def is_at(self, path: bytes) -> bool:
         """See storage.files."""
-        return None
+        return False
 
     def map(self, size: int) -> memoryview:
         """See storage.files."""
