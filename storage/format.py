@@ -246,7 +246,11 @@ def new_archive_sum() -> blake2b:
     return blake2b(digest_size=8)
 
 
+_new_link = blake2b(digest_size=8).copy  # faster than the constructor
+
+
 def next_chain(previous: int, payload_crc: int, index: int, term: int) -> int:
     """Return the chain of an entry, from that of the one before and the crc of the original payload."""
-    link = CHAIN_LINK.pack(previous, payload_crc, index, term)
-    return int.from_bytes(blake2b(link, digest_size=8).digest(), "little")
+    link = _new_link()
+    link.update(CHAIN_LINK.pack(previous, payload_crc, index, term))
+    return int.from_bytes(link.digest(), "little")

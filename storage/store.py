@@ -30,7 +30,9 @@ class Store:
         """
         position = self.end
         try:
-            self._write(buffers, size)
+            taken = self.file.pwritev(buffers[:MAX_BUFFERS], position)
+            if taken != size:
+                self._write_rest(buffers, size, taken)
         except OSError as error:
             self._undo(error)
         self.end = position + size
@@ -38,18 +40,16 @@ class Store:
             self.allocated = self.end
         return position
 
-    def _write(self, buffers: Sequence[Buffer], size: int) -> None:
-        """One call, as a rule: more only after short writes or for very many buffers."""
+    def _write_rest(self, buffers: Sequence[Buffer], size: int, taken: int) -> None:
+        """After a short write of `taken` bytes, or for very many buffers."""
         position = self.end
-        while True:
-            taken = self.file.pwritev(buffers[:MAX_BUFFERS], position)
-            if taken == size:
-                return
+        while taken != size:
             if taken <= 0:
                 raise OSError(errno.EIO, "a write took nothing")
             buffers = _without(buffers, taken)
             position += taken
             size -= taken
+            taken = self.file.pwritev(buffers[:MAX_BUFFERS], position)
 
     def _undo(self, error: OSError) -> None:
         """Cut off the rest of a failed append, durably: no power loss may bring it back as an entry."""

@@ -79,10 +79,10 @@ class AppendRequest:
 
     def needs_contents(self, call: Call) -> bool:
         """Do the checks have to decode the batch? Then use `of`."""
-        topic = self.topic
-        return (
-            bool(topic.settings.key_guards) or self._may_be_too_large or is_restricted_in(call.caller, topic)
-        )
+        settings = self.topic.settings
+        if settings.key_guards or (settings.max_record_bytes and self._may_be_too_large):
+            return True
+        return is_restricted_in(call.caller, self.topic)
 
     @property
     def _may_be_too_large(self) -> bool:
