@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
+from quorumlog.node.machine.appends import Appends
 from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import FeatureLevel, UnknownEntry
 from quorumlog.node.machine.part import Handler, Part, Parts, Place
@@ -33,6 +34,7 @@ class Commands:
     def __init__(self, parts: Parts) -> None:
         self._handlers = _handlers(parts)
         self._level = parts[FeatureLevel]
+        self._appends = parts[Appends]
         # Called after each command, so those that do nothing are left out.
         self._end_command = [
             part.end_command for part in parts if type(part).end_command is not Part.end_command
@@ -60,7 +62,10 @@ class Commands:
         """Check the operations and apply them all, or return why none is."""
         operations = command.operations
         if len(operations) == 1:  # nearly all commands: the same as below, without the lists
-            handler, operation, body = step = self._step(operations[0], context)
+            only = operations[0]
+            if only.HasField("append") and (appended := self._appends.perform_usual(only.append, context)):
+                return (appended,)
+            handler, operation, body = step = self._step(only, context)
             if handler.place is not _TRANSACTION:
                 context.staged = {}
                 finding = handler.check(operation, context)
