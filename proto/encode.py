@@ -16,6 +16,8 @@ from quorumlog.proto.batch_pb2 import BatchHeader
 from quorumlog.proto.service_pb2 import BatchTrace, FetchedBatch, FetchResponse, ProduceRequest, TopicBatch
 
 _BATCHES_TAG = b"\x0a"  # field 1, length-delimited
+_TIMEOUT_TAG = b"\x10"  # field 2 of a ProduceRequest, varint
+_CORRELATION_TAG = b"\x18"  # field 3 of a ProduceRequest, varint
 _HEADER_TAG = b"\x1a"  # field 3 of a TopicBatch, length-delimited
 _BODY_TAG = b"\x22"  # field 4, length-delimited
 TRACES_TAG: Final = b"\x7a"  # field 15, length-delimited: how a ProduceRequest begins that has traces
@@ -46,9 +48,10 @@ def produce_request(
     batches: Iterable[bytes], correlation: int, timeout_ms: int, traces: Sequence[BatchTrace] = ()
 ) -> bytes:
     """Return the request for the pieces of its batches."""
-    others = ProduceRequest(correlation=correlation, timeout_ms=timeout_ms)
     first = ProduceRequest(traces=traces).SerializeToString() if traces else b""
-    return b"".join((first, *batches, others.SerializeToString()))
+    return b"".join(
+        (first, *batches, _TIMEOUT_TAG, varint(timeout_ms), _CORRELATION_TAG, varint(correlation))
+    )
 
 
 def fetched_batch(base_offset: int, append_time_ms: int, header: BatchHeader, body: bytes) -> Pieces:

@@ -50,7 +50,7 @@ class ReplicatedLog(Protocol):
         """As `begin`, but call `resolve` in the loop turn that decides the outcome. It must not raise."""
 
     def catch_up(self) -> None:
-        """Apply the committed entries that a follower has put off. Call it before a read."""
+        """Apply the entries, and call the listeners, that were put off. Call it before a read."""
 
     def has_room(self, owner: str, size: int) -> bool:
         """Would a proposal of this owner and size be taken now? False: it would be refused as Busy."""

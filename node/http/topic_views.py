@@ -30,6 +30,7 @@ class TopicViews:
     ) -> None:
         self._machine = raft_group.machine
         self._reader = raft_group.reader
+        self._catch_up = raft_group.consensus.catch_up
         self._service = service
         self._sizes = sizes
         self._history = history
@@ -90,6 +91,7 @@ class TopicViews:
         return JSONResponse(self._history.of_topic(topic.topic_id))
 
     def _summary(self, topic: Topic) -> dict[str, Any]:
+        self._catch_up()
         traffic = self._reader.traffic.of(topic.topic_id)
         cleanup = "compact" if topic.settings.is_compacted else "delete"
         return {

@@ -77,6 +77,7 @@ class Metrics:
 
     async def text(self, caller: Caller) -> bytes:
         """Return all that the caller may see; the loop goes on between one piece and the next."""
+        self._consensus.catch_up()
         pieces = []
         for metric in chain(self._collect(caller), await self._work.collect(caller)):
             for first in range(0, max(1, len(metric.samples)), _SAMPLES_PER_PIECE):

@@ -33,6 +33,7 @@ class Applier:
         self.on_applied: list[Callable[[], None]] = []
         self.on_replayed: Callable[[int], None] = lambda time_ms: None  # the log's time at this node's start
         self.waits_for_repair = False
+        self.is_untold = False  # the listeners have yet to hear of applied entries
         self._engine = site.engine
         self._journal = site.journal
         self._machine = site.machine
@@ -58,8 +59,11 @@ class Applier:
         """Let the reply to the leader go first."""
         self._apply_by = min(self._apply_by, self._clock() + APPLY_S)
 
-    def apply(self) -> bool:
-        """Apply committed entries, within the bounds of a tick. True: there were some."""
+    def apply(self, *, tells: bool = True) -> bool:
+        """Apply committed entries, within the bounds of a tick. True: there were some.
+
+        Without `tells`, the listeners hear of them with the next call that has it.
+        """
         applied = commands = 0
         engine = self._engine
         while (index := engine.applied_index + 1) <= engine.commit_index:
@@ -73,11 +77,14 @@ class Applier:
             applied += 1
         self._apply_by = self._clock() + REPAIR_LOOK_S if self.waits_for_repair else math.inf
         if applied:
+            self.is_untold = True
+        if tells and self.is_untold:
             self.tell_applied()
         return applied > 0
 
     def tell_applied(self) -> None:
         """Call the listeners: the machine has changed."""
+        self.is_untold = False
         for listener in self.on_applied:
             listener()
 

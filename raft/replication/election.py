@@ -56,9 +56,9 @@ class Election:
         """Has this node heard the leader so lately that an election would only disturb?"""
         return self._clock() - self._heard_leader_at < self._sticky_s + self._engine.patience_s
 
-    def heard_leader(self) -> None:
+    def heard_leader(self, now: float) -> None:
         """A message of this term's leader came."""
-        self._heard_leader_at = self._clock()
+        self._heard_leader_at = now
         self._doubts_until = None
         self.asking = 0
 

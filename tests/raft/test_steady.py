@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
@@ -160,3 +161,18 @@ def test_the_leader_keeps_its_quorum_while_one_follower_is_always_the_slower():
     quick.kill()
     write(cluster, leader)
     assert up(leader).engine.term == term
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_listeners_hear_of_a_plain_append_at_once_only_if_readers_wait(is_awaited):
+    cluster, leader, _ = calm()
+    consensus, heard = leader.consensus, []
+    consensus.is_awaited = lambda: is_awaited
+    consensus.on_applied.append(lambda: heard.append(consensus.applied_index))
+    propose = up(leader).propose
+    up(leader).propose = lambda proposal, *rest: propose(replace(proposal, only_appends=True), *rest)
+    outcomes = cluster.propose(leader)
+    cluster.run_until(lambda: bool(outcomes), step_s=0.0001)
+    assert heard == [outcomes[0].index] * is_awaited
+    cluster.run(0.012)
+    assert heard == [outcomes[0].index]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorumlog.node.config.node_config import Limits
-from quorumlog.node.machine.topics import Topic
+from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.batch_contents import BatchContents
@@ -69,13 +69,15 @@ class AppendRequest:
         caller, name = call.caller, batch.topic
         require_topic(caller, raft_group.machine, name)
         require_changeable(caller, raft_group.machine, name)
-        place = raft_group.reader.place(name, batch.partition)
+        topic, partition = raft_group.reader.topic(name), batch.partition
+        if partition >= len(topic.partitions):
+            raise Refusal.of(unknown_partition(topic, partition))
         header = batch.header
         body = batch.body  # protobuf makes the bytes object here: ask once
         check_batch_header(header, body, max_batch_bytes=limits.batch_bytes)
         packed = header.SerializeToString()
         _check_sizes(header, len(packed), limits.record_bytes)
-        return cls(place.topic, place.number, header, packed, body)
+        return cls(topic, partition, header, packed, body)
 
     def needs_contents(self, call: Call) -> bool:
         """Do the checks have to decode the batch? Then use `of`."""

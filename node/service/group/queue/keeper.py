@@ -177,6 +177,7 @@ class QueueKeeper:
             for topic_id in dispatcher.topic_ids:
                 self._by_topic.setdefault(topic_id, {})[group_id] = dispatcher
             self.wake(group_id)
+        self._raft_group.tails.has_queues = bool(self._by_topic)
 
     # Leading.
 
@@ -201,6 +202,7 @@ class QueueKeeper:
             self._clock, self._machine.groups.settles = None, None
             self._dispatchers.clear()
             self._by_topic.clear()
+            self._raft_group.tails.has_queues = False
             self._due.clear()
             self.settler.stop()
             for task in self._tasks:
