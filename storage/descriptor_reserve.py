@@ -86,7 +86,7 @@ class _ReservedFile(OsFile):
         """See File. A map has a descriptor of its own."""
         return self._reserve.run(partial(super().map, size))
 
-    def is_at(self, path: Path) -> bool:
+    def is_same_as(self, path: Path) -> bool:
         return os.path.samestat(os.fstat(self._descriptor), os.stat(path))
 
 
@@ -126,7 +126,7 @@ class ReservedFiles(OsFiles):
 
     def _directory(self, path: Path) -> File:
         directory = self._directories.get(path)
-        if directory is None or not directory.is_at(path):
+        if directory is None or not directory.is_same_as(path):
             opening = partial(_ReservedFile, path.resolve(), os.O_RDONLY | os.O_DIRECTORY, self._reserve)
             directory = self._directories[path] = self._reserve.run(opening)
         return directory
