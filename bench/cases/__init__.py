@@ -65,7 +65,7 @@ CASES = (
     Case(("produce-pipelined-1k",), pipelined.large),
     Case(("produce-pipelined-100-lz4",), pipelined.small_lz4),
     Case(("produce-pipelined-1k-lz4",), pipelined.large_lz4),
-    Case(("plain-submit", "plain-send"), plain.cluster, timeout_s=240),
+    Case(("plain-submit", "plain-send", "plain-jobs"), plain.cluster, timeout_s=240),
     Case(("embedded-submit", "embedded-awaited"), plain.embedded, timeout_s=240),
     Case(("tracing-values", "tracing-records"), tracing.pipelined),
     Case(("encrypted-pipelined", "encrypted-consume", "encrypted-awaited"), encryption.cost),

@@ -13,7 +13,8 @@ from bench.measure import Sample
 from bench.result import Better, Result
 from bench.run import Run
 
-_COUNTS = {"submit": 300_000, "send": 500}  # per repeat; the submitted records are more than a buffer holds
+# Per repeat. The submitted records are more than a buffer holds.
+_COUNTS = {"submit": 300_000, "send": 500, "jobs": 20_000}
 
 
 async def cluster(run: Run) -> Sequence[Result]:
@@ -27,7 +28,7 @@ async def cluster(run: Run) -> Sequence[Result]:
         others = {"AsyncClient": programs["async"]}
         return [
             await _compared(run, f"plain-{call}", call, "higher", programs["plain"], others, ours.conditions)
-            for call in ("submit", "send")
+            for call in _COUNTS
         ]
 
 
@@ -70,7 +71,8 @@ async def _compared(
 
     series = await run.in_turn({name: partial(once, each) for name, each in {"": ours, **others}.items()})
     measured = series.pop("")
-    what = f"100 B, one {call}() per record, {count:,} per repeat, each side in a process of its own"
+    calls = "next() and ack_nowait()" if call == "jobs" else f"{call}()"
+    what = f"100 B, one {calls} per record, {count:,} per repeat, each side in a process of its own"
     about = "; ".join((what, conditions, f"{len(measured.values)} repeats", machine.described()))
     unit = "records/s" if better == "higher" else "ms"
     return Result(case, unit, better, measured, about, series, figures={"fdatasync_ms": run.sync_ms})

@@ -4,7 +4,7 @@ JOB      {"api": "plain" or "async", "addresses", "target"}: to a cluster
          {"api": "plain" or "async", "directory", "target"}: to an embedded log
          {"api": "sqlite3", "directory"}: a row and a commit for each write
 -> {}    it is connected
-order    {"call": "submit" or "send", "count"}
+order    {"call": "submit", "send" or "jobs", "count"}; "jobs" fills a queue in one call, and works it off
 answer   {"elapsed_s", "cpu_s", "times_s": [...]}; only "send" has latencies
 
 Both APIs run on asyncio's own event loop, as in a program that does not choose one.
@@ -16,6 +16,7 @@ import json
 import sqlite3
 import sys
 import time
+import uuid
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -49,6 +50,13 @@ def _plain(job: dict[str, Any]) -> Iterator[Work]:
         def work(call: str, count: int) -> list[float]:
             if call == "send":
                 return _timed(lambda: producer.send(topic, _PAYLOAD), count)
+            if call == "jobs":
+                name = client.create_topic(uuid.uuid4().hex).name
+                producer.send_many(name, [_PAYLOAD] * count)
+                with client.queue(name, group=name) as queue:
+                    for _ in range(count):
+                        next(queue).ack_nowait()
+                return []
             for _ in range(count):
                 producer.submit(topic, _PAYLOAD)
             producer.flush()
@@ -70,6 +78,12 @@ def _async(job: dict[str, Any]) -> Iterator[Work]:
                 began_s = time.perf_counter()
                 await producer.send(topic, _PAYLOAD)
                 times_s.append(time.perf_counter() - began_s)
+        elif call == "jobs":
+            name = (await client.create_topic(uuid.uuid4().hex)).name
+            await producer.send_many(name, [_PAYLOAD] * count)
+            async with client.queue(name, group=name) as queue:
+                for _ in range(count):
+                    (await anext(queue)).ack_nowait()
         else:
             for _ in range(count):
                 await producer.submit(topic, _PAYLOAD)

@@ -14,6 +14,7 @@ import os
 import re
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from types import TracebackType
 from typing import (
     Any,
@@ -368,6 +369,11 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
         When a reverse consumer has finished, this is the last offset it read minus one, which can be -1.
         """
+        with suppress(IndexError):  # usually the next record tells it, without waiting for the loop
+            record = self._handover.records[0]
+            is_next = type(partition) is int and record.partition == partition and record.topic == topic
+            if is_next and self._thread.is_ready and not self._consumer._closed:
+                return record.offset
         return self._thread.run(self._consumer.position(topic, partition))
 
     def highwater(self, topic: str, partition: int) -> int:
@@ -754,7 +760,7 @@ class Job(Surface, Generic[K, V]):
 
     def ack_nowait(self) -> None:
         """Acknowledge the job without waiting. If that does not reach a leader, the job is redelivered."""
-        self._thread.call_soon(self._job.ack_nowait)
+        self._job._ack_from_thread(self._thread.call_soon)
 
     def nack(self, delay: str | dt.timedelta | None = None, reason: str = "") -> bool:
         """Reject this attempt, and retry the job after `delay` ("90s" or a timedelta). Returns as ack() does.
@@ -820,7 +826,9 @@ class Queue(Surface, Generic[K, V]):
 
     def next_job(self) -> Job[K, V] | None:
         """Wait for the next job. Return None if none arrived within `idle_ms` and the leader has none."""
-        job = self._thread.run(self._queue.next_job())
+        job = self._queue._ready_job() if self._thread.is_ready else None
+        if job is None:
+            job = self._thread.run(self._queue.next_job())
         return None if job is None else Job(self._thread, job, self)
 
     def run(self, handler: Callable[[Job[K, V]], Any]) -> None:

@@ -145,7 +145,13 @@ class LoopThread:
 
         False if call() would raise, or if the work could overtake an interrupted call that is still running.
         """
-        return not self._interrupted and self.may_block
+        return not (  # `may_block`, written out: every record passes here
+            self._interrupted
+            or self._has_ended
+            or self._generation != forking.generation()
+            or threading.get_ident() == self._ident
+            or sys.is_finalizing()
+        )
 
     @property
     def may_block(self) -> bool:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import text, whole_number
@@ -16,6 +17,8 @@ if TYPE_CHECKING:
     import datetime as dt
 
 MAX_DELAY_MS: Final = 365 * 86_400_000
+
+CallSoon: TypeAlias = Callable[[Callable[[], None]], None]  # has the event loop call a function
 
 
 class Jobs(Protocol):
@@ -37,6 +40,9 @@ class Jobs(Protocol):
 
     def settle_later(self, job: AsyncJob[Any, Any]) -> None:
         """Have the leader told that a job is done."""
+
+    def settle_from_thread(self, job: AsyncJob[Any, Any], call_soon: CallSoon) -> None:
+        """As `settle_later`, from any thread."""
 
     async def extend(self, jobs: list[AsyncJob[Any, Any]]) -> None:
         """Begin the time of jobs again."""
@@ -141,6 +147,12 @@ class AsyncJob(Surface, Generic[K, V]):
         self._check()
         self._since_s = time.monotonic()
         await self._jobs.extend([self])
+
+    def _ack_from_thread(self, call_soon: CallSoon) -> None:
+        """As ack_nowait(), in the thread of a blocking client's caller."""
+        self._check()
+        self._jobs.settle_from_thread(self, call_soon)
+        self._is_settled = True
 
     async def _settle(self, failed: Failed | None) -> bool:
         self._check()

@@ -18,7 +18,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.deserializers import Deserializers
 from quorumlog.client.consumer.group.stream import MemberStream
 from quorumlog.client.queue.delayed import as_sent, is_too_late
-from quorumlog.client.queue.job import AsyncJob
+from quorumlog.client.queue.job import AsyncJob, CallSoon
 from quorumlog.client.queue.outcomes import Failed, JobPlace, Outcomes
 from quorumlog.client.queue.reading import JobReader
 from quorumlog.proto import service_pb2
@@ -56,6 +56,9 @@ class QueueJobs:
 
     It asks for as many records as the user works on, and for more while the user has to wait for them.
     Their contents are fetched only while there is buffer space.
+
+    `take_from_thread` and `settle_from_thread` run in the thread of a blocking client's caller. Whoever sets
+    `is_taken` has the job: no call stands between its test and its assignment, so threads do not switch.
     """
 
     def __init__(
@@ -77,6 +80,7 @@ class QueueJobs:
         self._held: dict[_Key, _Held] = {}
         self._ready: deque[_AnyJob] = deque()
         self._ready_bytes = 0
+        self._acknowledged: deque[_AnyJob] = deque()  # in other threads; the loop has yet to take them
         self._room = asyncio.Event()  # set when the user has made room in `_ready`
         self._fetches = asyncio.Semaphore(_FETCHES_MAX)
         self.timeout_s = float("inf")  # see Jobs
@@ -111,10 +115,14 @@ class QueueJobs:
 
     def take(self) -> _AnyJob | None:
         """Return the next job, or None."""
+        self._collect()
         if self._window < self._least:
             self._set_window(self._least)
         while self._ready:
-            job = self._ready.popleft()
+            try:
+                job = self._ready.popleft()
+            except IndexError:  # another thread has taken the last one
+                break
             self._ready_bytes -= job._memory_bytes
             if self._ready_bytes < _READY_BYTES:
                 self._room.set()
@@ -131,6 +139,29 @@ class QueueJobs:
         if self._settled >= self._window:  # the user works faster than records come
             self._set_window(min(2 * self._window, WINDOW_MAX))
         return None
+
+    def take_from_thread(self) -> _AnyJob | None:
+        """Return the next job if nothing about it needs the loop; None: call take() there."""
+        try:
+            job = self._ready[0]
+        except IndexError:
+            return None
+        held, now_s = self._held_of(job), time.monotonic()
+        if (
+            held is None
+            or held.is_suspect
+            or not self._least <= self._window == self._asked
+            or now_s - held.came_s > min(_STALE_S, self.timeout_s / 10)
+            or is_too_late(job.record, held.topic, self._cluster_time_ms())
+        ):
+            return None
+        is_next = self._ready and self._ready[0] is job and self._ready_bytes < _READY_BYTES
+        if not is_next or held.is_taken or held.attempt != job.attempt:
+            return None
+        held.is_taken, job._since_s = True, now_s
+        del self._ready[0]
+        self._ready_bytes -= job._memory_bytes
+        return job
 
     async def announce(self, job: _AnyJob) -> None:
         """Tell the leader of a suspect from take() before the user gets it. If cancelled, put it back."""
@@ -165,6 +196,21 @@ class QueueJobs:
     def settle_later(self, job: _AnyJob) -> None:
         """Have the leader told that a job is done."""
         self._take_from_user(job)
+        self._tell_done(job)
+
+    def settle_from_thread(self, job: _AnyJob, call_soon: CallSoon) -> None:
+        """See Jobs. Only the first of several wakes the loop."""
+        self._take_from_user(job)
+        is_first = not self._acknowledged
+        self._acknowledged.append(job)
+        if is_first:
+            call_soon(self._collect)
+
+    def _collect(self) -> None:
+        while self._acknowledged:
+            self._tell_done(self._acknowledged.popleft())
+
+    def _tell_done(self, job: _AnyJob) -> None:
         key = job._place, job.record.offset  # the callback must not keep the job's contents in memory
         self.outcomes.add(*key).add_done_callback(lambda _: self._held.pop(key, None))
 
@@ -245,12 +291,13 @@ class QueueJobs:
 
     async def beat(self) -> None:
         """See Holdings: one job that takes long holds up no others."""
+        self._collect()  # if an interrupted thread did not wake the loop
         late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
         late = [key for key in self._not_taken if self._held[key].came_s < late_s]
         if late and self._ready:  # else the user waits for them
             self._set_window(min(self._window, len(self.with_user)))  # until the user comes for the next one
             await self.prepare()
-            await self._return([key for key in late if key in self._held and not self._held[key].is_taken])
+            await self._return(late)
 
     def disconnected(self) -> None:
         """See Holdings."""
@@ -258,6 +305,7 @@ class QueueJobs:
 
     async def say_last(self, leave: service_pb2.MemberLeave) -> None:
         """See Holdings. The leader gives others what is not settled then, and counts no failure."""
+        self._collect()
         await self.outcomes.flush()
 
     def stop(self) -> None:
@@ -378,10 +426,15 @@ class QueueJobs:
         self._held.pop((place, offset), None)
 
     async def _return(self, keys: Sequence[_Key]) -> None:
-        """Give records back: others may do them."""
-        ranges = self._ranges(keys)
+        """Give back those records that the user has not taken: others may do them."""
+        returned = []
         for key in keys:
-            self._held.pop(key, None)
+            if (held := self._held.get(key)) is not None and not held.is_taken:
+                held.is_taken = True  # so that no other thread takes it now
+                returned.append(key)
+        ranges = self._ranges(returned)
+        for key in returned:
+            del self._held[key]
         with suppress(QuorumlogError):  # the next stream says that it does not have them
             await self._stream.say(pb.MemberMessage(give_back=ranges))
 

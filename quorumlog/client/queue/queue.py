@@ -113,6 +113,16 @@ class AsyncQueue(Surface, Generic[K, V]):
             self._tracing.received([job.record], began_ns, self._options.group)
         return job
 
+    def _ready_job(self) -> AsyncJob[K, V] | None:
+        """Return the next job in the thread of a blocking client's caller; None: next_job() has to decide."""
+        membership = self._membership
+        if membership is None or self._is_closed or self._tracing is not None:
+            return None
+        if not (self._connection.is_usable and membership.is_valid):
+            return None
+        membership.asked()
+        return membership.holdings.take_from_thread()
+
     async def _next_job(self) -> AsyncJob[K, V] | None:
         membership = await self._started()
         jobs, idle_ms = membership.holdings, self._options.idle_ms

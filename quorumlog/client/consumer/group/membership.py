@@ -145,6 +145,11 @@ class Membership(Generic[H]):
         """Say whether the reader of a topic waits after this error until the leader takes the topic away."""
         return self._subscription.tolerates(topic, error)
 
+    @property
+    def is_valid(self) -> bool:
+        """Whether check() would find nothing wrong. For any thread."""
+        return self._failure is None and time.monotonic() <= self._stream.alive_s + self._lease_s
+
     def check(self) -> None:
         """Raise why the membership has ended, if it has. Nothing more is read after the lease."""
         if self._failure is not None:
