@@ -15,6 +15,7 @@ import pytest
 from quorumlog.client import Client, ProducerRecord
 from quorumlog.client.base import errors
 from quorumlog.client.base.loop_thread import LoopThread
+from quorumlog.client.producer.deliveries import Delivery
 from tests.client.conftest import addresses
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.held_loop import loop_held
@@ -109,6 +110,25 @@ def test_a_record_that_races_with_close_fails_instead_of_hanging(
     monkeypatch.setattr(producer._producer, "_admit", lambda *given: (admit(*given), producer.close())[0])
     with pytest.raises(errors.ClientClosed):
         producer.send("one", b"late")
+
+
+def test_close_waits_for_a_record_that_was_accepted_while_it_flushed(client, monkeypatch):
+    producer = client.producer()
+    producer.send("one", b"first")
+    inbox, sender = producer._inbox, producer._producer._sender
+    delivery, flush = Delivery(inbox, 0), sender.flush
+    late = [inbox._entry(delivery, "one", (b"late", None, (), None, None), None)]  # admitted before close()
+
+    async def overtaken(timeout_s):
+        left = await flush(timeout_s)
+        if late:
+            inbox._entries.append(late.pop())
+            inbox.drain()
+        return left
+
+    monkeypatch.setattr(sender, "flush", overtaken)
+    producer.close()
+    assert delivery.result().offset == 1
 
 
 def test_an_interrupted_submit_delivers_its_record_or_never_accepted_it(client: Client) -> None:
