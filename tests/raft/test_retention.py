@@ -380,6 +380,7 @@ def test_with_random_faults_nothing_acknowledged_is_lost(seed: int) -> None:
     for node in cluster.nodes.values():
         if not node.running:
             node.start()
+    cluster.run(3.0)  # a leader that was cut off a moment ago may not know yet that it is deposed
     cluster.run_until(lambda: cluster.leader is not None and cluster.converged(), seconds=60.0)
     cluster.check()
     write(cluster, 1)
