@@ -94,7 +94,7 @@ from quorumlog.proto.token import Token
 _AT_ONCE = 1000
 
 
-class Producer(Surface, Generic[K, V]):
+class Producer(Surface, Generic[K, V], written_out=("submit",)):
     """Sends records. Create it with Client.producer(); leaving its `with` block flushes it.
 
         metadata = producer.send("orders", b"value")     # waits for the acknowledgement
@@ -162,14 +162,18 @@ class Producer(Surface, Generic[K, V]):
         If the delivery fails and nobody has requested its result, flush() or close() raises the error. The
         arguments are those of send(); for `on_delivery`, see client.producer().
         """
-        if not self._thread.is_ready:
-            return self._thread.run(
-                self._producer.submit(topic, value, key, headers, partition, timestamp_ms, on_delivery)
-            )
-        if on_delivery is not None:
-            function("on_delivery", on_delivery)
-        record = self._producer._checked(value, key, headers, partition, timestamp_ms)
-        return self._inbox.submit(topic, record, on_delivery)
+        try:
+            if not self._thread.is_ready:
+                return self._thread.run(
+                    self._producer.submit(topic, value, key, headers, partition, timestamp_ms, on_delivery)
+                )
+            if on_delivery is not None:
+                function("on_delivery", on_delivery)
+            record = self._producer._checked(value, key, headers, partition, timestamp_ms)
+            return self._inbox.submit(topic, record, on_delivery)
+        except Exception as error:
+            shorten(error)
+            raise
 
     def send_many(
         self,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import random
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -12,10 +13,11 @@ from typing import Any
 
 import pytest
 
+import quorumlog
 from quorumlog.client import Client, ProducerRecord
 from quorumlog.client.base import errors
 from quorumlog.client.base.loop_thread import LoopThread
-from quorumlog.client.producer.deliveries import Delivery
+from quorumlog.client.producer.deliveries import Delivery, Receipts
 from tests.client.conftest import addresses
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.held_loop import loop_held
@@ -51,6 +53,35 @@ def test_submit_needs_no_loop_and_wakes_it_once(client: Client, monkeypatch: pyt
             assert "100 records" in repr(producer)
         assert [each.result().offset for each in deliveries] == list(range(1, 101))
     assert told == list(range(1, 101))
+
+
+def test_records_of_one_drain_get_the_positions_that_their_deliveries_report(tmp_path):
+    choose, told = random.Random(30), []
+    with quorumlog.open(tmp_path / "log") as log, log.producer(max_batch_size=2000) as producer:
+        for topic in "ab":
+            log.create_topic(topic, partitions=3)
+            producer.send(topic, b"first")
+        sent = []
+        with loop_held():
+            for _ in range(200):
+                topic = choose.choice("ab")
+                how = choose.choice([{}, {"partition": choose.randrange(3)}, {"key": b"k"}])
+                for _ in range(choose.randrange(1, 40)):
+                    value, tell = b"%d" % len(sent), choose.random() < 0.1
+                    callback = (lambda _, at, value=value: told.append((value, at))) if tell else None
+                    delivery = producer.submit(topic, value, on_delivery=callback, **how)
+                    sent.append((topic, how, value, tell, delivery))
+        producer.flush()
+        stored = {}
+        for topic in "ab":
+            with log.consumer(topic, end="latest") as consumer:
+                stored |= {(topic, each.partition, each.offset): each.value for each in consumer}
+        assert producer._producer._core.buffered_bytes == 0
+    assert len(stored) == len(sent) + 2
+    for topic, how, value, _, delivery in sent:
+        at = delivery.result()
+        assert stored[topic, how.get("partition", at.partition), at.offset] == value
+    assert dict(told) == {value: delivery.result() for _, _, value, tell, delivery in sent if tell}
 
 
 def test_invalid_records_raise_at_the_call(client: Client) -> None:
@@ -116,13 +147,16 @@ def test_close_waits_for_a_record_that_was_accepted_while_it_flushed(client, mon
     producer = client.producer()
     producer.send("one", b"first")
     inbox, sender = producer._inbox, producer._producer._sender
-    delivery, flush = Delivery(inbox, 0), sender.flush
-    late = [inbox._entry(delivery, "one", (b"late", None, (), None, None), None)]  # admitted before close()
+    receipts, flush = Receipts(inbox), sender.flush
+    delivery = Delivery(receipts, 0)
+    late = [
+        inbox._entry(receipts, 0, "one", (b"late", None, (), None, None), None)
+    ]  # admitted before close()
 
     async def overtaken(timeout_s):
         left = await flush(timeout_s)
         if late:
-            inbox._entries.append(late.pop())
+            inbox._entries.extend(late.pop())
             inbox.drain()
         return left
 

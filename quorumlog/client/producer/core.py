@@ -230,6 +230,15 @@ class ProducerCore:
             stream.close_open()
         return batch, position
 
+    def add_to(
+        self, batch: Batch, value: bytes | None, key: bytes | None, headers: Headers, stamp: int, size: int
+    ) -> int:
+        """As add(), to the open batch that add() has just returned. Returns 0 if the record does not fit."""
+        if batch.size + size > self.options.max_batch_size:
+            return 0
+        self.buffered_bytes += size
+        return batch.add(value, key, headers, stamp, size)
+
     def add_values(
         self, topic: str, partition: int, values: Sequence[bytes], size: int, timestamp_ms: int, now_s: float
     ) -> Batch:

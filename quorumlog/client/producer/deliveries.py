@@ -23,9 +23,8 @@ OnDelivery: TypeAlias = Callable[[QuorumlogError | None, RecordMetadata], None]
 
 
 class Undrained(Protocol):
-    """The inbox of a blocking producer: see inbox.py. A Delivery refers to it until it has a batch."""
+    """The inbox of a blocking producer: see inbox.py."""
 
-    done: bool  # always False
     home: asyncio.AbstractEventLoop
 
     def __len__(self) -> int:
@@ -35,7 +34,22 @@ class Undrained(Protocol):
         """Return the number of records for each topic."""
 
     def drain(self) -> None:
-        """Give each delivery its batch. Only on the loop `home`."""
+        """Give each record its batch. Only on the loop `home`."""
+
+
+class Receipts:
+    """The batches and positions of the records that an inbox accepted between two drains, by ticket.
+
+    Deliveries refer to it, and it to none of them: deliveries that their caller has dropped would otherwise
+    live until the drain, and cost a tenth of submit()'s time in garbage collection.
+    """
+
+    __slots__ = ("batches", "inbox", "positions")
+
+    def __init__(self, inbox: Undrained) -> None:
+        self.inbox = inbox
+        self.positions: dict[int, int] = {}
+        self.batches: dict[int, Batch] = {}  # written after `positions`: other threads read both
 
 
 class Delivery:
@@ -46,9 +60,9 @@ class Delivery:
 
     __slots__ = ("_batch", "_position")
 
-    def __init__(self, batch: Batch | Undrained, position: int) -> None:
+    def __init__(self, batch: Batch | Receipts, position: int) -> None:
         self._batch = batch
-        self._position = position
+        self._position = position  # in the batch; or the ticket
 
     @property
     def count(self) -> int:
@@ -58,27 +72,31 @@ class Delivery:
     @property
     def done(self) -> bool:
         """Whether the record has been acknowledged or has failed."""
-        return self._batch.done
+        place = self._batch
+        batch = place if isinstance(place, Batch) else place.batches.get(self._position)
+        return batch is not None and batch.done
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
-        if not self._batch.done:
+        if not self.done:
             yield from self._ended().__await__()
         return self.result()
 
     def result(self) -> RecordMetadata:
         """Block until the record is acknowledged. On an event loop, await the delivery instead."""
-        if not self._batch.done:
+        if not self.done:
             LoopThread.shared().call(self._ended)
-        assert isinstance(self._batch, Batch)
-        return record_outcome(self._batch, self._position)
+        place, at = self._batch, self._position
+        if isinstance(place, Batch):
+            return record_outcome(place, at)
+        return record_outcome(place.batches[at], place.positions[at])
 
     async def _ended(self) -> None:
         place = self._batch
         if not isinstance(place, Batch):
-            _check_home(place.home)
-            place.drain()
-        assert isinstance(self._batch, Batch)
-        await ended(self._batch)
+            _check_home(place.inbox.home)
+            place.inbox.drain()
+            place = place.batches[self._position]
+        await ended(place)
 
 
 class BatchDelivery:

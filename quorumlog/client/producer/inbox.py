@@ -9,17 +9,20 @@ the event loop instead, and the caller blocks.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import threading
 import time
 from collections import Counter
+from collections.abc import Iterator
 from contextvars import Context, copy_context
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, cast, get_args
 
+from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import ClientClosed
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.producer.batch import Batch
-from quorumlog.client.producer.deliveries import Delivery, OnDelivery, record_outcome
+from quorumlog.client.producer.deliveries import Delivery, OnDelivery, Receipts, record_outcome
 from quorumlog.client.producer.outgoing import CheckedRecord
 from quorumlog.client.producer.producer import AsyncProducer
 
@@ -47,49 +50,66 @@ class _Blocked:
         self.ended.release()
 
 
-# Who gets the outcome; the topic, the record, its size and the topic's partition count; when it was accepted;
-# the caller's callback; and the caller's context, if it is traced.
+# Who gets the outcome, and the ticket; the topic; the fields of a CheckedRecord; its size and the topic's
+# partition count; when it was accepted; the caller's callback; and the caller's context, if it is traced.
 _Entry: TypeAlias = tuple[
-    Delivery | _Blocked, str, CheckedRecord, int, int, float, OnDelivery | None, Context | None
+    Receipts | _Blocked,
+    int,
+    str,
+    bytes | None,
+    bytes | None,
+    Headers,
+    int | None,
+    int,
+    int,
+    int,
+    float,
+    OnDelivery | None,
+    Context | None,
 ]
+_FIELDS: Final = len(get_args(_Entry))
 
 
 class Inbox:
     """Invariants:
 
-    - One list append accepts a record, so an interrupted caller has either accepted it or not.
-    - Callers change only `_entries`, `_size` and `_is_polled`. They never change the producer's state.
+    - One list.extend() accepts a record, so an interrupted caller has either accepted it or not.
+    - Callers change only the inbox's fields, never the producer's state.
     - The producer calls drain() before it accepts another record, flushes or closes, which keeps the order.
     - An entry leaves `_entries` only after the core has it, so a record is never in neither.
     """
-
-    done = False  # see Undrained
 
     def __init__(self, thread: LoopThread, producer: AsyncProducer[Any, Any]) -> None:
         self.home = thread.loop
         self._thread = thread
         self._producer = producer
-        self._entries: list[_Entry] = []
+        # The entries' fields, in a row. Tuples that wait here would cost a quarter of submit()'s time in
+        # garbage collection.
+        self._entries: list[Any] = []
         self._size = 0  # of the entries, as the buffer counts them; may be off by one record for each thread
         self._is_polled = False  # _poll() is scheduled
+        self._tickets = itertools.count()
+        self._receipts: Receipts | None = None  # made by a caller, dropped by drain()
 
     def __len__(self) -> int:
-        return len(self._entries)
+        return len(self._entries) // _FIELDS
 
     def topics(self) -> Counter[str]:
         """Return the number of records for each topic."""
-        return Counter(entry[1] for entry in self._entries[:])
+        return Counter(self._entries[2::_FIELDS])
 
     # In a caller's thread.
 
     def submit(self, topic: str, record: CheckedRecord, on_delivery: OnDelivery | None) -> Delivery:
         """Accept a record; block while the buffer is full."""
-        delivery = Delivery(self, 0)
-        entry = self._entry(delivery, topic, record, on_delivery)
+        if (receipts := self._receipts) is None:
+            receipts = self._receipts = Receipts(self)
+        delivery = Delivery(receipts, ticket := next(self._tickets))
+        entry = self._entry(receipts, ticket, topic, record, on_delivery)
         if entry is None:
             return self._thread.call(self._submit_on_loop, topic, record, on_delivery)
         try:
-            self._entries.append(entry)
+            self._entries.extend(entry)
             if not self._is_polled:
                 self._is_polled = True
                 self.home.call_soon_threadsafe(self._poll)
@@ -104,11 +124,11 @@ class Inbox:
     def send(self, topic: str, record: CheckedRecord) -> RecordMetadata:
         """Accept a record and block until it is acknowledged."""
         blocked = _Blocked()
-        entry = self._entry(blocked, topic, record, None)
+        entry = self._entry(blocked, 0, topic, record, None)
         if entry is None:
             return self._thread.call(self._send_on_loop, topic, record)
         try:
-            self._entries.append(entry)
+            self._entries.extend(entry)
             self.home.call_soon_threadsafe(self.drain)
         except BaseException:  # as in submit()
             self._thread.call_soon(self.drain)
@@ -124,31 +144,38 @@ class Inbox:
             self._thread.call(self._drain_on_loop)
 
     def _entry(
-        self, caller: Delivery | _Blocked, topic: str, record: CheckedRecord, on_delivery: OnDelivery | None
+        self,
+        who: Receipts | _Blocked,
+        ticket: int,
+        topic: str,
+        record: CheckedRecord,
+        tell: OnDelivery | None,
     ) -> _Entry | None:
         """Return the entry for a record; None if the loop has to decide. Raises if the record is invalid."""
         producer = self._producer
         if producer._inbox is not self or (admitted := producer._admit(topic, record, self._size)) is None:
             return None
-        record, size, count = admitted
+        value, key, headers, _, _ = record
+        partition, stamp, size, count = admitted
         context = None if producer._connection.tracing is None else copy_context()
         self._size += size
-        return caller, topic, record, size, count, time.monotonic(), on_delivery, context
+        now_s = time.monotonic()
+        return who, ticket, topic, value, key, headers, partition, stamp, size, count, now_s, tell, context
 
     # On the event loop.
 
     def drain(self) -> None:
         """Move the records into the producer's core, and have them sent."""
-        size, entries = self._size, self._entries[:]
+        size, entries, self._receipts = self._size, self._entries[:], None
         if not entries:
             self._size -= size  # of a caller that was interrupted before it appended
             return
         producer = self._producer
         is_open = not producer._closed and producer._core.fatal is None  # it was, when the callers looked
         try:
-            if len(entries) == 1 and is_open and self._sent_now(entries[0]):
+            if len(entries) == _FIELDS and is_open and self._sent_now(cast("_Entry", entries)):
                 return
-            self._place(entries)
+            self._place(cast("Iterator[_Entry]", zip(*[iter(entries)] * _FIELDS, strict=True)))
         finally:
             del self._entries[: len(entries)]
             self._size -= size
@@ -159,9 +186,10 @@ class Inbox:
 
     def _sent_now(self, entry: _Entry) -> bool:
         """Send the record at once if its caller waits for it."""
-        caller, topic, record, size, count, began_s, _, context = entry
+        caller, _, topic, value, key, headers, partition, stamp, size, count, began_s, _, context = entry
         if not isinstance(caller, _Blocked):
             return False
+        record = value, key, headers, partition, stamp
         send, given = self._producer._send_now, (topic, record, size, count, began_s, caller)
         try:
             caller.position = send(*given) if context is None else context.run(send, *given)
@@ -169,24 +197,30 @@ class Inbox:
             caller.set_result(self._producer._core.failed_batch(topic, bug))
         return True
 
-    def _place(self, entries: list[_Entry]) -> None:
-        place = self._producer._place
-        for caller, topic, record, size, count, began_s, on_delivery, context in entries:
+    def _place(self, entries: Iterator[_Entry]) -> None:
+        place, add_to = self._producer._place, self._producer._core.add_to
+        batch, position, named = None, 0, None  # of the previous record; `named`: its `partition`
+        for entry in entries:
+            who, ticket, topic, value, key, headers, partition, stamp, size, count, at, tell, context = entry
             try:
-                if context is None:
-                    batch, position = place(topic, record, size, count, began_s, on_delivery)
+                # A batch's first record may move the partitioner on, so only its later ones are followed.
+                if batch and position and topic == batch.topic and partition == named and tell is None:
+                    position = add_to(batch, value, key, headers, stamp, size)
                 else:
-                    batch, position = context.run(place, topic, record, size, count, began_s, on_delivery)
+                    position = 0
+                if not (batch and position):
+                    given = topic, (value, key, headers, named := partition, stamp), size, count, at, tell
+                    batch, position = place(*given) if context is None else context.run(place, *given)
             except Exception as bug:  # noqa: BLE001 - its delivery and flush() report it
                 batch, position = self._producer._core.failed_batch(topic, bug), 0
-            if isinstance(caller, Delivery):
-                caller._position = position
-                caller._batch = batch  # last: other threads read it
+            if isinstance(who, Receipts):
+                who.positions[ticket] = position
+                who.batches[ticket] = batch
             elif batch.done:
-                caller.set_result(batch)
+                who.set_result(batch)
             else:
-                caller.position = position
-                batch.waiters.append(caller)
+                who.position = position
+                batch.waiters.append(who)
 
     def _poll(self) -> None:
         if self._entries:
