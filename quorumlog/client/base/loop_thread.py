@@ -13,6 +13,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 from quorumlog.client.base import forking
 from quorumlog.client.base.callback_lock import callback_lock, callback_locks_released
+from quorumlog.client.base.doorbell import Doorbell
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError
 from quorumlog.client.base.greenlets import refuse_gevent
 from quorumlog.client.base.surface import shorten
@@ -101,6 +102,7 @@ class LoopThread:
         # One for all blocking clients: programs rely on their serializers never running concurrently.
         self.callback_lock = callback_lock()
         self._loop = asyncio.new_event_loop()
+        self.doorbell = Doorbell(self._loop)
         self._interrupted: set[_Call[Any]] = set()  # calls that the loop has yet to cancel
         self._thread = threading.Thread(target=self._run, name="quorumlog-client", daemon=True)
         try:
@@ -275,6 +277,7 @@ class LoopThread:
                 task.cancel()
             self._loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
             self._loop.close()
+            self.doorbell.close()
 
 
 if hasattr(os, "register_at_fork"):
