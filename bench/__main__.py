@@ -37,7 +37,7 @@ async def measure(cases: Sequence[Case], run: Run, results: ResultFile) -> list[
         run.say(f"{', '.join(case.names)} ...")
         run.syncs_ms.clear()
         try:
-            async with asyncio.timeout(case.timeout_s):
+            async with asyncio.timeout(case.timeout_s * max(1, run.repeats / REPEATS)):
                 found = await case.work(run)
         except Exception:  # noqa: BLE001  measure the other cases, too
             traceback.print_exc()
