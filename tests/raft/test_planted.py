@@ -65,7 +65,7 @@ def test_a_claim_dies_with_its_term(cluster: Cluster) -> None:
     claims: list[AppendReply] = []
 
     def intercept(sender: str, receiver: str, message: PeerMessage) -> bool:
-        if sender == follower.name and message.term > term and message.HasField("append_reply"):
+        if sender == follower.name and message.HasField("append_reply"):  # a short one names the old term
             claims.append(message.append_reply)
         return receiver == follower.name  # no leader speaks to it in the new term
 
