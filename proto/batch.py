@@ -3,6 +3,7 @@
 A batch is a BatchHeader, which servers read, and a body, which they never do: the producer's bytes are
 stored, travel between peers and reach the consumer unchanged. The body is a BatchBody (columns) under a
 codec; the header's crc32c is of the body as it stands, so it can be verified without unpacking.
+A batch of a Kafka producer keeps its own format as encoding 2: see kafka/records.py.
 
     BatchError          the batch cannot be taken as it is
       BadChecksum         the body was damaged on the way: sending again may help
@@ -23,9 +24,13 @@ from google.protobuf.message import DecodeError
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import Buffer, crc32c
 from quorumlog.proto.codec import BadBody, compress, decompress
+from quorumlog.proto.kafka import records as kafka
+from quorumlog.proto.kafka.compression import has_all_codecs
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, RECORD_BYTES_MAX
 
-ENCODING_COLUMNS = 1  # the only BatchHeader.encoding so far: BatchBody
+# BatchHeader.encoding.
+ENCODING_COLUMNS = 1  # BatchBody
+ENCODING_KAFKA = 2
 
 # Each record takes this much of a body as it stands, packed or not. An empty value costs as much unpacked,
 # and without a floor a body of a few bytes could claim (and make every replica's view hold) 2**32 records.
@@ -112,12 +117,20 @@ class ParsedBatch:
         self, header: batch_pb2.BatchHeader, body: Buffer, *, max_batch_bytes: int = BATCH_BYTES_MAX
     ) -> None:
         """Parse a batch that check_batch has found in order. Raises BadBatch."""
-        unpacked = _unpack(header.codec, bytes(body), max_batch_bytes)
-        self.body = parsed = _parse(unpacked, header.count)
+        if header.encoding == ENCODING_KAFKA:
+            columns = _decode_kafka(header, bytes(body), max_batch_bytes)
+            parsed, size = (
+                body_of(columns, range(header.count), is_thinned=header.count < header.span),
+                columns.size,
+            )
+        else:
+            unpacked = _unpack(header.codec, bytes(body), max_batch_bytes)
+            parsed, size = _parse(unpacked, header.count), len(unpacked)
+        self.body = parsed
         self.count, self.first_timestamp_ms = header.count, header.first_timestamp_ms
         self.offset_deltas = _offset_deltas(parsed.offset_deltas, header)
         items = self.count + len(parsed.keys) + len(parsed.timestamp_deltas)
-        self.memory_bytes = len(unpacked) + items * _ITEM_BYTES + len(parsed.headers) * _HEADERS_BYTES
+        self.memory_bytes = size + items * _ITEM_BYTES + len(parsed.headers) * _HEADERS_BYTES
 
     def keys(self, first: int, last: int) -> Sequence[bytes | None] | None:
         """Return the keys at these positions (half-open); None: no record has one. Raises BadBatch."""
@@ -243,6 +256,8 @@ def check_batch_header(
     """
     if len(body) > max_batch_bytes:
         raise BatchTooLarge(f"batch body: at most {max_batch_bytes} bytes, got {len(body)}")
+    if header.encoding != ENCODING_COLUMNS:  # Kafka batches come only through the Kafka listener
+        raise BadBatch(f"encoding: expected {ENCODING_COLUMNS}, got {header.encoding}")
     _check_known(header)
     if header.span != header.count:
         raise BadBatch(f"span: a producer's batch covers its {header.count} records, got {header.span}")
@@ -269,6 +284,8 @@ def decode_checked_batch(
     header: batch_pb2.BatchHeader, body: Buffer, *, max_batch_bytes: int = BATCH_BYTES_MAX
 ) -> BatchColumns:
     """Unpack a batch that check_batch has found in order. Raises BadBatch."""
+    if header.encoding == ENCODING_KAFKA:
+        return _decode_kafka(header, bytes(body), max_batch_bytes)
     count = header.count
     unpacked = _unpack(header.codec, bytes(body), max_batch_bytes)
     columns = _parse(unpacked, count)
@@ -289,23 +306,59 @@ def with_records(
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
     """Return a batch with some of its records, not all of them, at their offsets. Raises BadBatch."""
     found = decode_checked_batch(header, body)
+    if header.encoding == ENCODING_KAFKA:
+        codec, packed = header.codec, kafka.thin(bytes(body), positions)
+    else:
+        kept = body_of(found, positions, is_thinned=True)
+        codec, packed = _pack(header.codec, kept.SerializeToString(), len(positions) * MIN_RECORD_BYTES)
+    thinned = batch_pb2.BatchHeader()
+    thinned.CopyFrom(header)
+    thinned.codec, thinned.count = codec, len(positions)
+    thinned.body_crc32c, thinned.body_size = crc32c(packed), len(packed)
+    return thinned, packed
+
+
+def body_of(
+    found: BatchColumns, positions: Sequence[int], *, is_thinned: bool, base_delta: int = 0
+) -> batch_pb2.BatchBody:
+    """Return the body of some records. `is_thinned`: it states their offset deltas, less `base_delta`."""
     kept = batch_pb2.BatchBody()
     kept.values.extend(_without_nulls([found.values[each] for each in positions], kept.null_values))
     if found.keys is not None:
         kept.keys.extend(_without_nulls([found.keys[each] for each in positions], kept.null_keys))
     if found.timestamp_deltas:
         kept.timestamp_deltas.extend([found.timestamp_deltas[each] for each in positions])
-    for number, position in enumerate(positions):
+    for number, position in enumerate(positions if found.headers else ()):
         if position in found.headers:
             names, contents = zip(*found.headers[position], strict=True)
             kept.headers.add(position=number, names=names, values=contents)
-    kept.offset_deltas.extend([found.offset_deltas[each] for each in positions])
-    codec, packed = _pack(header.codec, kept.SerializeToString(), len(positions) * MIN_RECORD_BYTES)
-    thinned = batch_pb2.BatchHeader()
-    thinned.CopyFrom(header)
-    thinned.codec, thinned.count = codec, len(positions)
-    thinned.body_crc32c, thinned.body_size = crc32c(packed), len(packed)
-    return thinned, packed
+    if is_thinned:
+        kept.offset_deltas.extend([found.offset_deltas[each] - base_delta for each in positions])
+    return kept
+
+
+def readable_encodings() -> tuple[int, ...]:
+    """Return the `encodings` of a read request: Kafka batches need the packages of all codecs."""
+    return (ENCODING_KAFKA,) if has_all_codecs() else ()
+
+
+def _decode_kafka(header: batch_pb2.BatchHeader, body: bytes, limit: int) -> BatchColumns:
+    """Kafka producers bound a batch's compressed size, so the usual limit would be too low."""
+    try:
+        found = kafka.decode(body, kafka.UNPACKED_BYTES_MAX if limit >= BATCH_BYTES_MAX else limit)
+    except BadBody as error:
+        raise BadBatch(f"body: {error}") from error
+    _check_column("values", len(found.values), header.count, may_be_absent=False)
+    _check_positions(found.offset_deltas, header.span, "offset_deltas")
+    return BatchColumns(
+        values=found.values,
+        keys=found.keys if found.keys.count(None) < header.count else None,
+        first_timestamp_ms=header.first_timestamp_ms,
+        timestamp_deltas=found.timestamp_deltas,
+        offset_deltas=found.offset_deltas if header.count < header.span else range(header.count),
+        headers=found.headers,
+        size=len(found.unpacked),
+    )
 
 
 def _check_record_sizes(sizes: Iterable[int], limit: int) -> None:
@@ -371,8 +424,8 @@ def _parse(unpacked: bytes, count: int) -> batch_pb2.BatchBody:
 
 
 def _check_known(header: batch_pb2.BatchHeader) -> None:
-    if header.encoding != ENCODING_COLUMNS:
-        raise BadBatch(f"encoding: expected {ENCODING_COLUMNS}, got {header.encoding}")
+    if header.encoding not in (ENCODING_COLUMNS, ENCODING_KAFKA):
+        raise BadBatch(f"encoding: expected {ENCODING_COLUMNS} or {ENCODING_KAFKA}, got {header.encoding}")
     if header.key_id:
         raise BadBatch(f"key_id: expected a plain body, got one encrypted with key {header.key_id:08x}")
     if header.codec not in _CODECS:
@@ -384,7 +437,7 @@ def _check_known(header: batch_pb2.BatchHeader) -> None:
 def _check_body(header: batch_pb2.BatchHeader, body: Buffer) -> None:
     if header.body_size != len(body):
         raise BadBatch(f"body_size: the header says {header.body_size}, got {len(body)}")
-    if header.count * MIN_RECORD_BYTES > len(body):
+    if header.count * MIN_RECORD_BYTES > len(body) and header.encoding == ENCODING_COLUMNS:
         raise BadBatch(f"count: at most {len(body) // MIN_RECORD_BYTES} in this body, got {header.count}")
     actual = crc32c(body)
     if header.body_crc32c != actual:

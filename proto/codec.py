@@ -16,17 +16,17 @@ class BadBody(ValueError):
 def load_codec(codec: int) -> None:
     """Import the package of a codec. Raises MissingExtra."""
     if codec == batch_pb2.CODEC_LZ4:
-        _lz4()
+        lz4_frame()
     elif codec == batch_pb2.CODEC_ZSTD:
-        _zstandard()
+        zstandard_module()
 
 
 def compress(codec: int, body: bytes) -> bytes:
     """Return the body under a codec that compresses. Raises MissingExtra."""
     if codec == batch_pb2.CODEC_LZ4:
-        packed: bytes = _lz4().compress(body)
+        packed: bytes = lz4_frame().compress(body)
     else:
-        packed = _zstandard().ZstdCompressor().compress(body)
+        packed = zstandard_module().ZstdCompressor().compress(body)
     return packed
 
 
@@ -36,7 +36,7 @@ def decompress(codec: int, body: bytes, limit: int) -> bytes:
 
 
 def _decompress_lz4(body: bytes, limit: int) -> bytes:
-    decompressor = _lz4().LZ4FrameDecompressor()
+    decompressor = lz4_frame().LZ4FrameDecompressor()
     try:
         unpacked: bytes = decompressor.decompress(body, max_length=limit)
     except RuntimeError as error:
@@ -47,7 +47,7 @@ def _decompress_lz4(body: bytes, limit: int) -> bytes:
 
 
 def _decompress_zstd(body: bytes, limit: int) -> bytes:
-    zstandard = _zstandard()
+    zstandard = zstandard_module()
     try:
         # The library ignores max_output_size if the frame states a size: look at that first.
         size: int = zstandard.frame_content_size(body)
@@ -61,7 +61,8 @@ def _decompress_zstd(body: bytes, limit: int) -> bytes:
 
 
 @cache
-def _lz4() -> Any:
+def lz4_frame() -> Any:
+    """Return the module lz4.frame. Raises MissingExtra."""
     require("compression", "a batch under lz4", "lz4")
     import lz4.frame
 
@@ -69,7 +70,8 @@ def _lz4() -> Any:
 
 
 @cache
-def _zstandard() -> Any:
+def zstandard_module() -> Any:
+    """Return the module zstandard. Raises MissingExtra."""
     require("compression", "a batch under zstd", "zstandard")
     import zstandard
 

@@ -17,6 +17,7 @@ class GroupKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     GROUP_ORDERED: _ClassVar[GroupKind]
     GROUP_QUEUE: _ClassVar[GroupKind]
+    GROUP_CLASSIC: _ClassVar[GroupKind]
 
 class OnGap(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -47,6 +48,7 @@ CLEANUP_DELETE: Cleanup
 CLEANUP_COMPACT: Cleanup
 GROUP_ORDERED: GroupKind
 GROUP_QUEUE: GroupKind
+GROUP_CLASSIC: GroupKind
 GAP_MOVE: OnGap
 GAP_STOP: OnGap
 NOT_GIVEN_UP: GivenUp
@@ -83,7 +85,7 @@ class Command(_message.Message):
     def __init__(self, operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user")
+    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user", "sync_group")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     DELETE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -117,6 +119,7 @@ class Operation(_message.Message):
     SET_ROLE_FIELD_NUMBER: _ClassVar[int]
     USE_KEY_FIELD_NUMBER: _ClassVar[int]
     SET_USER_FIELD_NUMBER: _ClassVar[int]
+    SYNC_GROUP_FIELD_NUMBER: _ClassVar[int]
     append: Append
     create_topic: CreateTopic
     delete_topic: DeleteTopic
@@ -150,7 +153,8 @@ class Operation(_message.Message):
     set_role: NamedRole
     use_key: UseKey
     set_user: User
-    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ...) -> None: ...
+    sync_group: SyncGroup
+    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ...) -> None: ...
 
 class Append(_message.Message):
     __slots__ = ("topic_id", "partition", "batch", "key_hashes")
@@ -175,7 +179,7 @@ class CreateTopic(_message.Message):
     def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ...) -> None: ...
 
 class TopicSettings(_message.Message):
-    __slots__ = ("retention_ms", "retention_bytes", "retention_records", "cleanup", "min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms", "max_record_bytes", "key_guards")
+    __slots__ = ("retention_ms", "retention_bytes", "retention_records", "cleanup", "min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms", "max_record_bytes", "key_guards", "kafka_batch_bytes", "kafka_configs")
     RETENTION_MS_FIELD_NUMBER: _ClassVar[int]
     RETENTION_BYTES_FIELD_NUMBER: _ClassVar[int]
     RETENTION_RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -185,6 +189,8 @@ class TopicSettings(_message.Message):
     DELETE_RETENTION_MS_FIELD_NUMBER: _ClassVar[int]
     MAX_RECORD_BYTES_FIELD_NUMBER: _ClassVar[int]
     KEY_GUARDS_FIELD_NUMBER: _ClassVar[int]
+    KAFKA_BATCH_BYTES_FIELD_NUMBER: _ClassVar[int]
+    KAFKA_CONFIGS_FIELD_NUMBER: _ClassVar[int]
     retention_ms: int
     retention_bytes: int
     retention_records: int
@@ -194,7 +200,9 @@ class TopicSettings(_message.Message):
     delete_retention_ms: int
     max_record_bytes: int
     key_guards: bool
-    def __init__(self, retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., retention_records: _Optional[int] = ..., cleanup: _Optional[_Union[Cleanup, str]] = ..., min_compaction_lag_ms: _Optional[int] = ..., max_compaction_lag_ms: _Optional[int] = ..., delete_retention_ms: _Optional[int] = ..., max_record_bytes: _Optional[int] = ..., key_guards: bool = ...) -> None: ...
+    kafka_batch_bytes: int
+    kafka_configs: str
+    def __init__(self, retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., retention_records: _Optional[int] = ..., cleanup: _Optional[_Union[Cleanup, str]] = ..., min_compaction_lag_ms: _Optional[int] = ..., max_compaction_lag_ms: _Optional[int] = ..., delete_retention_ms: _Optional[int] = ..., max_record_bytes: _Optional[int] = ..., key_guards: bool = ..., kafka_batch_bytes: _Optional[int] = ..., kafka_configs: _Optional[str] = ...) -> None: ...
 
 class ArchiveTopic(_message.Message):
     __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written")
@@ -307,20 +315,22 @@ class DeleteTopic(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ...) -> None: ...
 
 class OpenProducer(_message.Message):
-    __slots__ = ("producer_id", "name", "identity", "granted", "opener", "again")
+    __slots__ = ("producer_id", "name", "identity", "granted", "opener", "again", "kafka")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
     GRANTED_FIELD_NUMBER: _ClassVar[int]
     OPENER_FIELD_NUMBER: _ClassVar[int]
     AGAIN_FIELD_NUMBER: _ClassVar[int]
+    KAFKA_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     name: str
     identity: str
     granted: bool
     opener: int
     again: bool
-    def __init__(self, producer_id: _Optional[int] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., granted: bool = ..., opener: _Optional[int] = ..., again: bool = ...) -> None: ...
+    kafka: bool
+    def __init__(self, producer_id: _Optional[int] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., granted: bool = ..., opener: _Optional[int] = ..., again: bool = ..., kafka: bool = ...) -> None: ...
 
 class SetFeatureLevel(_message.Message):
     __slots__ = ("level",)
@@ -459,6 +469,32 @@ class JoinGroup(_message.Message):
     lease_ms: int
     def __init__(self, group_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ...) -> None: ...
 
+class SyncGroup(_message.Message):
+    __slots__ = ("group_id", "generation", "members", "owners")
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    OWNERS_FIELD_NUMBER: _ClassVar[int]
+    group_id: int
+    generation: Generation
+    members: _containers.RepeatedCompositeFieldContainer[GroupMember]
+    owners: _containers.RepeatedCompositeFieldContainer[TopicMoves]
+    def __init__(self, group_id: _Optional[int] = ..., generation: _Optional[_Union[Generation, _Mapping]] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., owners: _Optional[_Iterable[_Union[TopicMoves, _Mapping]]] = ...) -> None: ...
+
+class Generation(_message.Message):
+    __slots__ = ("number", "protocol_type", "protocol", "leader", "size")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_TYPE_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_FIELD_NUMBER: _ClassVar[int]
+    LEADER_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    protocol_type: str
+    protocol: str
+    leader: str
+    size: int
+    def __init__(self, number: _Optional[int] = ..., protocol_type: _Optional[str] = ..., protocol: _Optional[str] = ..., leader: _Optional[str] = ..., size: _Optional[int] = ...) -> None: ...
+
 class LeaveGroup(_message.Message):
     __slots__ = ("group_id", "member_ids", "reason")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
@@ -512,18 +548,22 @@ class GrantedPartitions(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CommitOffsets(_message.Message):
-    __slots__ = ("group_id", "member_id", "topics", "release", "keep")
+    __slots__ = ("group_id", "member_id", "topics", "release", "keep", "generation", "deletes")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    DELETES_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     member_id: int
     topics: _containers.RepeatedCompositeFieldContainer[TopicOffsets]
     release: bool
     keep: bool
-    def __init__(self, group_id: _Optional[int] = ..., member_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicOffsets, _Mapping]]] = ..., release: bool = ..., keep: bool = ...) -> None: ...
+    generation: int
+    deletes: bool
+    def __init__(self, group_id: _Optional[int] = ..., member_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicOffsets, _Mapping]]] = ..., release: bool = ..., keep: bool = ..., generation: _Optional[int] = ..., deletes: bool = ...) -> None: ...
 
 class TopicOffsets(_message.Message):
     __slots__ = ("topic_id", "partitions", "offsets", "granted_at", "metadata")
@@ -916,7 +956,7 @@ class ArchivedTopicState(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., alone_before: _Optional[int] = ..., alone_since: _Optional[int] = ..., alone_since_ms: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., deletes_since: _Optional[int] = ..., archived_ms: _Optional[int] = ..., redacted_through: _Optional[int] = ..., before: _Optional[_Union[ArchivedTopicState, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ...) -> None: ...
 
 class ProducerState(_message.Message):
-    __slots__ = ("producer_id", "epoch", "streams", "name", "identity", "mark", "last_transaction", "opener", "opened_ms")
+    __slots__ = ("producer_id", "epoch", "streams", "name", "identity", "mark", "last_transaction", "opener", "opened_ms", "kafka", "lost_streams")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     STREAMS_FIELD_NUMBER: _ClassVar[int]
@@ -926,6 +966,8 @@ class ProducerState(_message.Message):
     LAST_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     OPENER_FIELD_NUMBER: _ClassVar[int]
     OPENED_MS_FIELD_NUMBER: _ClassVar[int]
+    KAFKA_FIELD_NUMBER: _ClassVar[int]
+    LOST_STREAMS_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     epoch: int
     streams: _containers.RepeatedCompositeFieldContainer[ProducerStream]
@@ -935,10 +977,12 @@ class ProducerState(_message.Message):
     last_transaction: LastTransaction
     opener: int
     opened_ms: int
-    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., streams: _Optional[_Iterable[_Union[ProducerStream, _Mapping]]] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., mark: _Optional[int] = ..., last_transaction: _Optional[_Union[LastTransaction, _Mapping]] = ..., opener: _Optional[int] = ..., opened_ms: _Optional[int] = ...) -> None: ...
+    kafka: bool
+    lost_streams: bool
+    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., streams: _Optional[_Iterable[_Union[ProducerStream, _Mapping]]] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., mark: _Optional[int] = ..., last_transaction: _Optional[_Union[LastTransaction, _Mapping]] = ..., opener: _Optional[int] = ..., opened_ms: _Optional[int] = ..., kafka: bool = ..., lost_streams: bool = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("group_id", "name", "kind", "settings", "creator", "epoch", "generation", "emptied_ms", "members", "topics", "events", "has_committed")
+    __slots__ = ("group_id", "name", "kind", "settings", "creator", "epoch", "generation", "emptied_ms", "members", "topics", "events", "has_committed", "classic")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
@@ -951,6 +995,7 @@ class GroupState(_message.Message):
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     EVENTS_FIELD_NUMBER: _ClassVar[int]
     HAS_COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    CLASSIC_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     name: str
     kind: GroupKind
@@ -963,10 +1008,11 @@ class GroupState(_message.Message):
     topics: _containers.RepeatedCompositeFieldContainer[GroupPartitions]
     events: _containers.RepeatedCompositeFieldContainer[GroupEvent]
     has_committed: bool
-    def __init__(self, group_id: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[GroupKind, str]] = ..., settings: _Optional[_Union[GroupSettings, _Mapping]] = ..., creator: _Optional[str] = ..., epoch: _Optional[int] = ..., generation: _Optional[int] = ..., emptied_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[GroupPartitions, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupEvent, _Mapping]]] = ..., has_committed: bool = ...) -> None: ...
+    classic: Generation
+    def __init__(self, group_id: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[GroupKind, str]] = ..., settings: _Optional[_Union[GroupSettings, _Mapping]] = ..., creator: _Optional[str] = ..., epoch: _Optional[int] = ..., generation: _Optional[int] = ..., emptied_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[GroupPartitions, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupEvent, _Mapping]]] = ..., has_committed: bool = ..., classic: _Optional[_Union[Generation, _Mapping]] = ...) -> None: ...
 
 class GroupMember(_message.Message):
-    __slots__ = ("member_id", "uuid", "instance_id", "client_id", "identity", "host", "topics", "globs", "lease_ms", "joined_ms")
+    __slots__ = ("member_id", "uuid", "instance_id", "client_id", "identity", "host", "topics", "globs", "lease_ms", "joined_ms", "kafka_id", "rebalance_ms", "metadata", "assignment")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     UUID_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -977,6 +1023,10 @@ class GroupMember(_message.Message):
     GLOBS_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     JOINED_MS_FIELD_NUMBER: _ClassVar[int]
+    KAFKA_ID_FIELD_NUMBER: _ClassVar[int]
+    REBALANCE_MS_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNMENT_FIELD_NUMBER: _ClassVar[int]
     member_id: int
     uuid: bytes
     instance_id: str
@@ -987,7 +1037,11 @@ class GroupMember(_message.Message):
     globs: _containers.RepeatedScalarFieldContainer[str]
     lease_ms: int
     joined_ms: int
-    def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ...) -> None: ...
+    kafka_id: str
+    rebalance_ms: int
+    metadata: bytes
+    assignment: bytes
+    def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ...) -> None: ...
 
 class GroupPartitions(_message.Message):
     __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired")

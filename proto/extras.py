@@ -9,11 +9,12 @@ from importlib.util import find_spec
 
 # The modules that each extra brings; if two bring one, the first is named.
 EXTRAS = {
-    "compression": ("lz4", "zstandard"),
+    "compression": ("cramjam", "lz4", "zstandard"),
     "cli": ("rich", "yaml"),
     "s3": ("boto3",),
     "otel": ("opentelemetry",),
     "server": (
+        "cramjam",
         "cryptography",
         "grpc_reflection",
         "h11",
@@ -24,6 +25,7 @@ EXTRAS = {
         "uvloop",
         "zstandard",
     ),
+    "kafka": ("kio",),
 }
 
 

@@ -205,7 +205,7 @@ class TransactResult(_message.Message):
     def __init__(self, base_offset: _Optional[int] = ...) -> None: ...
 
 class FetchRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "max_bytes", "max_wait_ms", "consistency", "min_raft_index", "topic_id", "after", "as_stored")
+    __slots__ = ("topic", "partition", "offset", "max_bytes", "max_wait_ms", "consistency", "min_raft_index", "topic_id", "after", "as_stored", "encodings")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -216,6 +216,7 @@ class FetchRequest(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     AS_STORED_FIELD_NUMBER: _ClassVar[int]
+    ENCODINGS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -226,10 +227,11 @@ class FetchRequest(_message.Message):
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
     as_stored: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., as_stored: bool = ...) -> None: ...
+    encodings: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., as_stored: bool = ..., encodings: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "max_bytes", "consistency", "min_raft_index", "until_end", "topic_id", "after")
+    __slots__ = ("topic", "partition", "offset", "max_bytes", "consistency", "min_raft_index", "until_end", "topic_id", "after", "encodings")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -239,6 +241,7 @@ class ConsumeRequest(_message.Message):
     UNTIL_END_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    ENCODINGS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -248,7 +251,8 @@ class ConsumeRequest(_message.Message):
     until_end: bool
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., until_end: bool = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    encodings: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., until_end: bool = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., encodings: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class FetchResponse(_message.Message):
     __slots__ = ("batches", "high_watermark", "start_offset", "applied_index", "next_offset", "deletes_since", "throttled_ms", "token")
@@ -333,18 +337,20 @@ class OffsetAnswer(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ...) -> None: ...
 
 class OpenProducerRequest(_message.Message):
-    __slots__ = ("producer_id", "name", "raft_group", "opener", "again")
+    __slots__ = ("producer_id", "name", "raft_group", "opener", "again", "kafka")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     RAFT_GROUP_FIELD_NUMBER: _ClassVar[int]
     OPENER_FIELD_NUMBER: _ClassVar[int]
     AGAIN_FIELD_NUMBER: _ClassVar[int]
+    KAFKA_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     name: str
     raft_group: int
     opener: int
     again: bool
-    def __init__(self, producer_id: _Optional[int] = ..., name: _Optional[str] = ..., raft_group: _Optional[int] = ..., opener: _Optional[int] = ..., again: bool = ...) -> None: ...
+    kafka: bool
+    def __init__(self, producer_id: _Optional[int] = ..., name: _Optional[str] = ..., raft_group: _Optional[int] = ..., opener: _Optional[int] = ..., again: bool = ..., kafka: bool = ...) -> None: ...
 
 class OpenProducerResponse(_message.Message):
     __slots__ = ("producer_id", "epoch", "raft_index", "last_epoch", "last_number", "mark", "raft_group", "last_token")

@@ -136,7 +136,7 @@ def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str]) -> J
         "partition": each.partition,
         "offset": offset,
         "end": each.end,
-        "lag": each.end - (each.start if offset is None else offset) - each.done,
+        "lag": max(0, each.end - max(each.start, offset or 0) - each.done),
         "waiting_since_ms": each.waiting_since_ms,
         "member": labels.get(each.member_id, ""),
     }

@@ -93,6 +93,7 @@ class TopicViews:
     def _summary(self, topic: Topic) -> dict[str, Any]:
         self._catch_up()
         traffic = self._reader.traffic.of(topic.topic_id)
+        settings = {name: each for name, each in topic.settings._asdict().items() if "kafka" not in name}
         cleanup = "compact" if topic.settings.is_compacted else "delete"
         return {
             "name": topic.name,
@@ -105,7 +106,7 @@ class TopicViews:
             "records_out": traffic.records_out,
             "bytes_out": traffic.bytes_out,
             "rates": self._history.rates(topic.topic_id)._asdict(),
-            "settings": {**topic.settings._asdict(), "cleanup": cleanup},
+            "settings": {**settings, "cleanup": cleanup},
         }
 
 

@@ -7,7 +7,8 @@ others have. So the level rises by an entry of its own, and only after every mem
     level 2   guards, transactions, producers with names
     level 3   undo and compaction state survive moves, redactions finish in rounds; topics note their
               last compaction, and where they ended when they were restored; encryptions are counted;
-              rewinds of the log's time, and steps of the cluster's clock
+              rewinds of the log's time, and steps of the cluster's clock; Kafka's batches, producers, groups
+              and topic configs
 
 What a level brings is in one release at least; a new field of a known operation is a level, too.
 """
@@ -26,6 +27,7 @@ from quorumlog.proto.entry import UnknownEntry as UnknownEntry
 from quorumlog.proto.reason import Reason
 
 NEWEST_LEVEL: Final = 3
+KAFKA_LEVEL: Final = 3
 
 
 class FeatureLevel(Part):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
+from operator import attrgetter
 from typing import Any, Generic, TypeAlias, TypeVar, cast
 
 from google.protobuf.message import Message
@@ -55,12 +56,14 @@ class Handler(Generic[Operation, Finding]):
     place: Place = Place.ALONE
     body_size: Callable[[Operation], int] = _no_body  # of the operation's body, after the entry's header
     level: int = 1  # the feature level that brought the operation
-    field_levels: Mapping[str, int] = field(default_factory=dict)  # of fields that came later, by name
+    field_levels: Mapping[str, int] = field(default_factory=dict)  # of fields that came later, by dotted name
     first_result: Callable[[Operation, Context], OperationResult | Refused | None] = _no_result
 
     def level_of(self, operation: Operation) -> int:
         """Return the feature level that a log needs for this operation, with the fields that it has."""
-        levels = [level for name, level in self.field_levels.items() if _is_given(getattr(operation, name))]
+        levels = [
+            level for name, level in self.field_levels.items() if _is_given(attrgetter(name)(operation))
+        ]
         return max(self.level, *levels) if levels else self.level
 
 

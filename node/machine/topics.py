@@ -17,6 +17,7 @@ from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
 from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.machine.part import Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import Refused, TopicConfigured, TopicCreated, TopicDeleted
 from quorumlog.proto import entry_pb2
@@ -31,6 +32,8 @@ MAX_NAME_LENGTH = 249
 MAX_PARTITIONS_PER_TOPIC = 1_000
 # Each costs 200 B here and 48 B in the view of every segment: 20,000 are 4 MB of memory.
 MAX_PARTITIONS = 20_000
+KAFKA_CONFIGS_BYTES: Final = 2_048
+_KAFKA_FIELDS: Final = dict.fromkeys(("settings.kafka_batch_bytes", "settings.kafka_configs"), KAFKA_LEVEL)
 
 
 def check_name(name: str) -> Refused | None:
@@ -62,6 +65,8 @@ class TopicSettings(NamedTuple):
     delete_retention_ms: int = DAY_MS  # so long a tombstone stays once it is all that is left of its key
     max_record_bytes: int = 0  # 0: as much as the nodes take
     key_guards: bool = False  # appends carry the hashes of their keys
+    kafka_batch_bytes: int = 0  # see entry.proto
+    kafka_configs: str = ""
 
     @property
     def is_compacted(self) -> bool:
@@ -239,8 +244,12 @@ class Topics(Part):
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
         return {
-            "create_topic": Handler(self._check_creation, self._create, field_levels={"settings": 2}),
-            "configure_topic": Handler(self._check_settings, self._configure, level=2),
+            "create_topic": Handler(
+                self._check_creation, self._create, field_levels={"settings": 2, **_KAFKA_FIELDS}
+            ),
+            "configure_topic": Handler(
+                self._check_settings, self._configure, level=2, field_levels=_KAFKA_FIELDS
+            ),
             "delete_topic": Handler(self._check_deletion, self._delete),
         }
 
@@ -266,7 +275,8 @@ class Topics(Part):
         return partial(self._adopt, snapshot.topics)
 
     def _check_creation(self, creation: entry_pb2.CreateTopic, context: Context) -> Refused | None:
-        return self.check_creation(context.raft_index, creation.name, creation.partitions)
+        refused = self.check_creation(context.raft_index, creation.name, creation.partitions)
+        return refused or _why_bad(creation.settings)
 
     def _create(self, creation: entry_pb2.CreateTopic, _finding: None, context: Context) -> TopicCreated:
         topic = self.create(context.raft_index, creation.name, creation.partitions, context.time_ms)
@@ -276,7 +286,7 @@ class Topics(Part):
         return TopicCreated(topic.topic_id)
 
     def _check_settings(self, change: entry_pb2.ConfigureTopic, _context: Context) -> Topic | Refused:
-        return self._by_id.get(change.topic_id) or unknown_id(change.topic_id)
+        return _why_bad(change.settings) or self._by_id.get(change.topic_id) or unknown_id(change.topic_id)
 
     def _configure(self, change: entry_pb2.ConfigureTopic, topic: Topic, context: Context) -> TopicConfigured:
         before, topic.settings = topic.settings, topic.settings.changed(change.settings)
@@ -332,6 +342,12 @@ class Topics(Part):
         self._by_name[topic.name] = topic
         self._partition_count += len(topic.partitions)
         return topic
+
+
+def _why_bad(settings: entry_pb2.TopicSettings) -> Refused | None:
+    if len(settings.kafka_configs) > KAFKA_CONFIGS_BYTES:
+        return Refused(Reason.BAD_REQUEST, f"Kafka configs: at most {KAFKA_CONFIGS_BYTES} characters in all")
+    return None
 
 
 def _write(topics: Sequence[FrozenTopic], snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:

@@ -54,3 +54,18 @@ def why_invalid(verifier: ScramVerifier) -> str:
     if not len(verifier.stored_key) == len(verifier.server_key) == size:
         return f"stored_key, server_key: expected {size} bytes each"
     return ""
+
+
+def proves(verifier: ScramVerifier, transcript: bytes, proof: bytes) -> bool:
+    """Return whether a client's proof for the messages so far shows that it knows the password."""
+    name = HASHES[verifier.mechanism]
+    signature = hmac.digest(verifier.stored_key, transcript, name)
+    if len(proof) != len(signature):
+        return False
+    client_key = bytes(one ^ other for one, other in zip(proof, signature, strict=True))
+    return hmac.compare_digest(hashlib.new(name, client_key).digest(), verifier.stored_key)
+
+
+def server_signature(verifier: ScramVerifier, transcript: bytes) -> bytes:
+    """Return the server's proof that it has the verifier."""
+    return hmac.digest(verifier.server_key, transcript, HASHES[verifier.mechanism])

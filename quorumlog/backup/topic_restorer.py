@@ -170,7 +170,8 @@ def _rows(file: BatchFile, topic: entry_pb2.TopicState) -> Iterator[tuple[int, B
 
 def _config_of(topic: entry_pb2.TopicState) -> dict[str, Any]:
     """Return a topic's settings as the client takes them."""
-    config = {field.name: value for field, value in topic.settings.ListFields() if field.name != "cleanup"}
+    given = topic.settings.ListFields()
+    config = {field.name: value for field, value in given if not field.name.startswith(("cleanup", "kafka_"))}
     if topic.settings.cleanup == entry_pb2.CLEANUP_COMPACT:
         config["cleanup"] = "compact"
     return config

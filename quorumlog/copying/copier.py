@@ -22,9 +22,11 @@ from quorumlog.proto import entry_pb2
 
 LOOK_S: Final = 5.0  # between two looks for new partitions of the source
 _RECORDS_AT_ONCE: Final = 10_000
-# Not `max_record_bytes`: it may be lower than the size of older records.
+# Not `max_record_bytes`: it may be lower than the size of older records. Only Kafka clients set `kafka_*`.
 _SETTINGS: Final = [
-    name for name in entry_pb2.TopicSettings.DESCRIPTOR.fields_by_name if name != "max_record_bytes"
+    name
+    for name in entry_pb2.TopicSettings.DESCRIPTOR.fields_by_name
+    if not name.startswith(("max_record_bytes", "kafka_"))
 ]
 
 

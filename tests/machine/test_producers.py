@@ -6,8 +6,8 @@ import pytest
 
 from quorumlog.node.machine.part import Parts
 from quorumlog.node.machine.producer import producers as producers_module
-from quorumlog.node.machine.producer.producer import Producer, Stream
-from quorumlog.node.machine.producer.producers import MAX_EPOCH, MAX_SEQUENCE, Producers, Sequenced
+from quorumlog.node.machine.producer.producer import Producer, Sequenced, Stream
+from quorumlog.node.machine.producer.producers import MAX_EPOCH, MAX_SEQUENCE, Producers
 from quorumlog.node.machine.result import Appended, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason

@@ -4,6 +4,7 @@
     memberships.py  Memberships: join_group, leave_group
     assignments.py  Assignments: assign_partitions, take_partitions
     offsets.py      GroupOffsets: commit_offsets, seek_group
+    classic.py      Generations: sync_group, for Kafka consumers
     settles.py      Settles: settle
 
     group.py        Group: members, partitions and events of one group

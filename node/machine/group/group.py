@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterator
+from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -72,6 +73,7 @@ class Group:
     members: dict[int, Member] = field(default_factory=dict)  # ascending: ids rise
     topics: dict[int, Ownership] = field(default_factory=dict)
     events: deque[Event] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
+    classic: entry_pb2.Generation | None = None  # the last one of Kafka consumers; replaced, never changed
     frozen: FrozenGroup | None = None  # as it is now, if it has not changed since
 
     def with_uuid(self, uuid: bytes) -> Member | None:
@@ -91,6 +93,11 @@ class Group:
                 yield topic_id, partition
 
     @property
+    def is_classic(self) -> bool:
+        """Whether it is a group of Kafka consumers."""
+        return self.kind == entry_pb2.GROUP_CLASSIC
+
+    @property
     def partition_count(self) -> int:
         """How many partitions it keeps."""
         return sum(map(len, self.topics.values()))
@@ -100,7 +107,7 @@ class Group:
         ownership = self.topics[topic.topic_id]
         offsets = map(ownership.offset, range(len(ownership)))
         lags = [
-            each.next_offset - (each.start_offset if offset is None else offset)
+            max(0, each.next_offset - max(each.start_offset, offset or 0))  # a classic group's may be outside
             for each, offset in zip(topic.partitions, offsets, strict=True)
         ]
         for partition, settled in ownership.settled.items():
@@ -146,6 +153,7 @@ class Group:
                 generation=self.generation,
                 emptied_ms=self.emptied_ms,
                 has_committed=self.has_committed,
+                classic=self.classic,
                 members=[member.to_state() for member in self.members.values()],
                 events=[entry_pb2.GroupEvent(**event._asdict()) for event in self.events],
             )
@@ -169,6 +177,7 @@ class Group:
             state.emptied_ms,
             state.has_committed,
         )
+        made.classic = deepcopy(state.classic) if state.HasField("classic") else None
         made.members = {each.member_id: Member.of(each) for each in state.members}
         made.topics = {each.topic_id: Ownership.of(each) for each in state.topics}
         made.events.extend(Event(*(getattr(each, name) for name in Event._fields)) for each in state.events)

@@ -101,14 +101,18 @@ class Groups(Part):
             size = len(text.encode())
             if size > FAIR_METADATA_BYTES:  # else all of them fit
                 if total is None:
-                    kept = (each.metadata.values() for group in self for each in group.topics.values())
-                    total = sum(sum(map(len, texts)) for texts in kept)
+                    total = self.metadata_size()
                 if size + total > MAX_ALL_METADATA:
                     continue
             if text:
                 ownership.metadata[partition] = text
                 if total is not None:
                     total += len(text)
+
+    def metadata_size(self) -> int:
+        """Return the characters of all commit metadata."""
+        kept = (each.metadata.values() for group in self for each in group.topics.values())
+        return sum(sum(map(len, texts)) for texts in kept)
 
     def why_no_room(self, group: Group, topic_ids: Iterable[int]) -> Refused | None:
         """Return why the group cannot keep these topics, too, or None."""
@@ -154,6 +158,8 @@ class Groups(Part):
         topics = list(filter(None, map(self._topics.with_id, dict.fromkeys(topic_ids))))
         order = {topic.topic_id: position for position, topic in enumerate(topics)}
         for group in self:
+            if group.is_classic:  # `auto.offset.reset` decides
+                continue
             for position in sorted(order[each] for each in order.keys() & group.topics.keys()):
                 topic = topics[position]
                 ownership = group.topics[topic.topic_id]
@@ -170,7 +176,8 @@ class Groups(Part):
                 first = len(ownership)
                 ownership.grow(len(topic.partitions))
                 for partition in range(first, len(ownership)):
-                    ownership.set_offset(partition, 0, context.time_ms)
+                    if not group.is_classic:
+                        ownership.set_offset(partition, 0, context.time_ms)
                     ownership.grant(partition, 0, context.stamp)
                 group.regroup(context)
                 self.change(group)
@@ -225,7 +232,10 @@ class Groups(Part):
         if len(self._by_id) >= MAX_GROUPS:
             problem = f"groups: there are {MAX_GROUPS}, as many as may be: delete some"
             return Refused(Reason.BAD_REQUEST, problem)
-        if creation.kind not in (entry_pb2.GROUP_ORDERED, entry_pb2.GROUP_QUEUE):
+        if creation.kind not in (
+            entry_pb2.GROUP_ORDERED,
+            entry_pb2.GROUP_QUEUE,
+        ):  # sync_group makes classic ones
             return Refused(Reason.UNSUPPORTED, f"group {name}: kind {creation.kind} is not in this version")
         return self._why_bad(creation.settings)
 

@@ -20,6 +20,11 @@ class Member(NamedTuple):
     globs: tuple[str, ...]
     lease_ms: int
     joined_ms: int
+    # In a classic group:
+    kafka_id: str = ""
+    rebalance_ms: int = 0
+    metadata: bytes = b""
+    assignment: bytes = b""
 
     @property
     def label(self) -> str:
@@ -29,7 +34,8 @@ class Member(NamedTuple):
     @property
     def size(self) -> int:
         """How many characters it names."""
-        return sum(map(len, (*self.topics, *self.globs, self.client_id, self.identity, self.host)))
+        texts = *self.topics, *self.globs, self.client_id, self.identity, self.host, self.kafka_id
+        return sum(map(len, texts)) + len(self.metadata) + len(self.assignment)
 
     @property
     def subscription(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -66,6 +72,10 @@ class Member(NamedTuple):
             tuple(state.globs),
             state.lease_ms,
             state.joined_ms,
+            state.kafka_id,
+            state.rebalance_ms,
+            state.metadata,
+            state.assignment,
         )
 
     def to_state(self) -> entry_pb2.GroupMember:

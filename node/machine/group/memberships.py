@@ -12,6 +12,7 @@ from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.part import Handler, Part, Parts, Place
 from quorumlog.node.machine.result import MemberJoined, MembersLeft, Refused
+from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 
@@ -37,6 +38,7 @@ class Memberships(Part):
 
     def __init__(self, parts: Parts) -> None:
         self._groups = parts[Groups]
+        self._topics = parts[Topics]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
@@ -49,7 +51,7 @@ class Memberships(Part):
         group = self._groups.find(join.group_id)
         if isinstance(group, Refused):
             return group
-        problem = _why_bad(join)
+        problem = "Kafka consumers are using it" if group.is_classic and group.members else _why_bad(join)
         if problem is not None:
             return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
         if join.ByteSize() > FAIR_JOIN_BYTES:  # else all of them fit
@@ -67,6 +69,8 @@ class Memberships(Part):
         return group
 
     def _join(self, join: entry_pb2.JoinGroup, group: Group, context: Context) -> MemberJoined:
+        if group.is_classic:
+            self._make_ordered(group, context)
         known = group.with_uuid(join.uuid)
         if known is not None:
             member = Member.joining(known.member_id, join, known.joined_ms)
@@ -84,6 +88,16 @@ class Memberships(Part):
                 _replace(group, before, member, context)
         self._groups.change(group)
         return MemberJoined(member.member_id, group.epoch)
+
+    def _make_ordered(self, group: Group, context: Context) -> None:
+        """Hand a classic group without members to native consumers, whose offsets must be readable."""
+        group.kind = entry_pb2.GROUP_ORDERED
+        for topic in filter(None, map(self._topics.with_id, group.topics)):
+            ownership = group.topics[topic.topic_id]
+            for number, partition in enumerate(topic.partitions):
+                if (ownership.offset(number) or 0) > partition.next_offset:
+                    ownership.set_offset(number, partition.next_offset, context.time_ms)
+        self._groups.lift_starts(group.topics, context)
 
     def _check_leaving(self, leaving: entry_pb2.LeaveGroup, _context: Context) -> Group | Refused:
         group = self._groups.find(leaving.group_id)

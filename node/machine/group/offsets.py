@@ -8,8 +8,10 @@ from itertools import repeat
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.machine.group.group import MAX_EVENTS, Group
-from quorumlog.node.machine.group.groups import Groups
+from quorumlog.node.machine.group.groups import FAIR_METADATA_BYTES, MAX_ALL_METADATA, Groups
+from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.part import Handler, Part, Parts, Place
 from quorumlog.node.machine.result import GroupSought, OffsetsCommitted, Refused
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
@@ -17,6 +19,9 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 
 MAX_METADATA_BYTES: Final = 4_096
+METADATA_IS_FULL: Final = ("full", "metadata")  # in Refused.metadata
+_KAFKA_OFFSET_MAX: Final = 2**63 - 1
+_KAFKA_FIELDS: Final = {"generation": KAFKA_LEVEL, "deletes": KAFKA_LEVEL}
 
 _Offsets: TypeAlias = Sequence[entry_pb2.TopicOffsets]
 
@@ -37,6 +42,8 @@ class GroupOffsets(Part):
     - A member commits only what it has, and under the grant that it has it by.
     - The last commit counts, also a lower one: a consumer may go back.
     - A seek ends the present grants, so whatever was in hand before it cannot be committed any more.
+    - In a classic group a member commits any partition, under the current generation. The offset may be
+      outside the partition, and metadata without room is refused instead of dropped.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -46,7 +53,9 @@ class GroupOffsets(Part):
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
         return {
-            "commit_offsets": Handler(self._check_commit, self._commit, Place.CHANGE, level=2),
+            "commit_offsets": Handler(
+                self._check_commit, self._commit, Place.CHANGE, level=2, field_levels=_KAFKA_FIELDS
+            ),
             "seek_group": Handler(self._check_seek, self._seek, level=2),
         }
 
@@ -57,6 +66,9 @@ class GroupOffsets(Part):
         if group.kind == entry_pb2.GROUP_QUEUE:
             problem = "its records are acknowledged one by one"
             return Refused(Reason.BAD_REQUEST, f"group {group.name} is a queue: {problem}: seek it instead")
+        if group.is_classic or commit.generation:
+            refused = _why_not_current(group, commit) or self._why_no_metadata(group, commit.topics)
+            return refused or self._check(group, commit.topics, context)
         for each in commit.topics:
             if len(each.granted_at) != (len(each.partitions) if commit.member_id else 0):
                 return Refused(Reason.BAD_REQUEST, "offsets: a member names the grant of each partition")
@@ -65,7 +77,26 @@ class GroupOffsets(Part):
 
     def _check_seek(self, seek: entry_pb2.SeekGroup, context: Context) -> Group | Refused:
         group = self._groups.find(seek.group_id)
-        return group if isinstance(group, Refused) else self._check(group, seek.topics, context)
+        if isinstance(group, Refused):
+            return group
+        if group.is_classic and group.members:
+            problem = "Kafka consumers cannot be told of a seek: stop them first"
+            return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name}: {problem}")
+        return self._check(group, seek.topics, context)
+
+    def _why_no_metadata(self, group: Group, topics: _Offsets) -> Refused | None:
+        if not any(len(text.encode()) > FAIR_METADATA_BYTES for each in topics for text in each.metadata):
+            return None
+        size = self._groups.metadata_size()
+        for step in _steps(topics):
+            ownership = group.topics.get(step.topic_id)
+            size += len(step.metadata.encode()) - len(
+                ownership.metadata.get(step.partition, "") if ownership else ""
+            )
+        if size <= MAX_ALL_METADATA:
+            return None
+        problem = f"the commits of all groups have {MAX_ALL_METADATA} bytes of metadata, which is the limit"
+        return Refused(Reason.BAD_REQUEST, problem, (METADATA_IS_FULL,))
 
     def _check(
         self,
@@ -81,7 +112,7 @@ class GroupOffsets(Part):
             topic = self._topics.with_id(step.topic_id)
             if topic is None:
                 return unknown_id(step.topic_id)
-            refused = _why_bad(topic, step) or why_not(topic, step)
+            refused = _why_bad(topic, step, group.is_classic) or why_not(topic, step)
             if refused is not None:
                 return refused
             key = group.group_id, step.topic_id, step.partition
@@ -96,8 +127,11 @@ class GroupOffsets(Part):
         steps = self._kept_steps(group, commit.topics)
         for step in steps:
             ownership = group.topics[step.topic_id]
-            if not commit.keep:
-                ownership.set_offset(step.partition, self._readable(step), context.time_ms)
+            if commit.deletes:
+                ownership.offsets[step.partition] = 0
+            elif not commit.keep:
+                offset = step.offset if group.is_classic else self._readable(step)
+                ownership.set_offset(step.partition, offset, context.time_ms)
             if commit.release and commit.member_id:
                 ownership.release(step.partition, context.stamp)
         if not commit.keep:
@@ -157,10 +191,10 @@ def _steps(topics: _Offsets) -> Iterator[_Step]:
         yield from map(tuple.__new__, repeat(_Step), rows)  # as _Step._make, without a Python call for each
 
 
-def _why_bad(topic: Topic, step: _Step) -> Refused | None:
+def _why_bad(topic: Topic, step: _Step, is_classic: bool) -> Refused | None:
     if step.partition >= len(topic.partitions):
         return unknown_partition(topic, step.partition)
-    end = topic.partitions[step.partition].next_offset
+    end = _KAFKA_OFFSET_MAX if is_classic else topic.partitions[step.partition].next_offset
     if len(step.metadata.encode()) > MAX_METADATA_BYTES:
         problem = f"metadata: at most {MAX_METADATA_BYTES} bytes"
     elif step.offset > end:
@@ -168,6 +202,19 @@ def _why_bad(topic: Topic, step: _Step) -> Refused | None:
     else:
         return None
     return Refused(Reason.BAD_REQUEST, f"{topic.name}/{step.partition}: {problem}")
+
+
+def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused | None:
+    """Return why a commit to a classic group is not that of a current member, nor of an empty group."""
+    if not commit.member_id:
+        if group.members and not commit.deletes:
+            return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} has Kafka consumers: stop them first")
+        return None
+    if not group.is_classic or commit.member_id not in group.members:
+        return unknown_member(group, commit.member_id)
+    if group.classic is None or commit.generation != group.classic.number:
+        return Refused(Reason.FENCED_MEMBER, f"group {group.name}: generation {commit.generation} is over")
+    return None
 
 
 def _why_not_owner(group: Group, member_id: int, topic: Topic, step: _Step) -> Refused | None:

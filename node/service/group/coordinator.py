@@ -85,6 +85,8 @@ class Coordinator:
         self._asked.clear()
         self._stalled.clear()
         for group in self._groups:
+            if group.is_classic:
+                continue
             for member in group.members.values():
                 self._leases[member.member_id] = now_s + member.lease_ms / 1000
             if group.members:
@@ -143,7 +145,7 @@ class Coordinator:
     def decide(self, group_id: int, now_s: float) -> entry_pb2.Operation | None:
         """Return the next operation to propose for a group, if there is one."""
         group = self._groups.find(group_id)
-        if isinstance(group, Refused):
+        if isinstance(group, Refused) or group.is_classic:  # Kafka consumers assign partitions themselves
             self._looks.pop(group_id, None)
             return None
         self._looks[group_id] = now_s + _RETRY_S  # also if this fails

@@ -140,7 +140,8 @@ class GroupService:
                 response.given_up.add(topic=name, dead=ownership.dead, expired=ownership.expired)
         for member in group.members.values():
             described = member.to_state()
-            described.ClearField("uuid")  # who knows it can speak as this member
+            for name in ("uuid", "metadata", "assignment"):  # who knows the uuid can speak as this member
+                described.ClearField(name)
             response.members.append(described)
         slices, most = Slices(), group.settings.max_attempts or MAX_ATTEMPTS
         for topic, ownership, bounds in self._copied_topics(group, set(request.topics)):
@@ -294,7 +295,7 @@ def _marking(
 
     Metadata that a program has committed is left alone.
     """
-    if group.kind == entry_pb2.GROUP_QUEUE:
+    if group.kind != entry_pb2.GROUP_ORDERED:
         return []
     by_member: dict[int, list[service_pb2.GroupOffset]] = {}
     for each in offsets:

@@ -73,7 +73,7 @@ class GroupPartition:
     @property
     def lag(self) -> int:
         """The number of unprocessed records."""
-        return self.end - (self.start if self.offset is None else self.offset) - self.done
+        return max(0, self.end - max(self.start, self.offset or 0) - self.done)
 
 
 @dataclass(frozen=True, slots=True)

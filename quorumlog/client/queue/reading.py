@@ -11,7 +11,7 @@ from quorumlog.client.base.records import Record, RecordBatch
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.cursor import check_arrived, unreadable
 from quorumlog.proto import service_pb2
-from quorumlog.proto.batch import BatchError, ParsedBatch
+from quorumlog.proto.batch import BatchError, ParsedBatch, readable_encodings
 
 _FETCH_BYTES: Final = 64 * 1024  # a node gives whole batches, and what follows may be for others
 _KEPT_BYTES: Final = 24 << 20  # of memory; the response that is being read is kept whatever its size
@@ -97,6 +97,7 @@ class JobReader:
             max_bytes=_FETCH_BYTES,
             consistency=pb.CONSISTENCY_SESSION,
             after=[token],
+            encodings=readable_encodings(),
         )
         try:
             response = await self._connection.call(request)

@@ -24,6 +24,7 @@ from quorumlog.client.consumer.fetching.locator import Locator
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
 from quorumlog.proto import service_pb2
+from quorumlog.proto.batch import readable_encodings
 from quorumlog.proto.deadline import Deadline
 
 # A stream that was open for so long had worked, even if no record came: its loss is a new failure.
@@ -126,6 +127,7 @@ class Reader:
             offset=cursor.fetched,
             topic_id=cursor.topic_id,
             max_bytes=self._fetching.max_bytes,
+            encodings=readable_encodings(),
             **self._fetching.locator.freshness(cursor.token),
         )
         streams: list[ResponseStream] = []  # two, if the first node was silent at first
@@ -204,6 +206,7 @@ class Reader:
             offset=cursor.ask_from() if isinstance(cursor, ReverseCursor) else cursor.fetched,
             topic_id=cursor.topic_id,
             max_bytes=self._fetching.max_bytes,
+            encodings=readable_encodings(),
             **self._fetching.locator.freshness(cursor.token),
         )
         async with self._turn(is_fetch=True) as deadline:

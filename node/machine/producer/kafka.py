@@ -1,0 +1,38 @@
+"""The sequence rules for Kafka producers, which differ from those of native ones.
+
+- A client raises its epoch itself (KIP-360), one partition after the other, and starts again at sequence 0.
+- Sequences wrap from 2^31 - 1 to 0.
+- A producer that was forgotten, or whose topic was deleted, may begin a stream at any sequence: a refusal
+  would be fatal to librdkafka. As in Kafka, a retry of such a producer may be stored twice.
+
+Neither kind of producer can write under the id of the other.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorumlog.node.machine.producer.producer import Producer, Sequenced
+from quorumlog.node.machine.result import Appended, Refused
+from quorumlog.proto.reason import Reason
+
+_SEQUENCES: Final = 2**31
+
+
+def check_sequence(producer: Producer, append: Sequenced) -> Appended | Refused | None:
+    """Return the first result of a retry, why the append is refused, or None if it is next."""
+    stream, expected = producer.streams.get(append.key), 0
+    if stream is None:
+        if producer.has_lost_streams:
+            return None
+    elif append.epoch < stream.epoch:
+        problem = f"producer {append.producer_id}: epoch {append.epoch} was replaced by {stream.epoch}"
+        return Refused(Reason.FENCED_PRODUCER, problem)
+    elif append.epoch == stream.epoch:
+        if (first := stream.first_result(append.sequence, append.span)) is not None:
+            return first
+        expected = stream.next_sequence % _SEQUENCES
+    if append.sequence == expected:
+        return None
+    problem = f"producer {append.producer_id}: expected sequence {expected}, got {append.sequence}"
+    return Refused(Reason.OUT_OF_SEQUENCE, problem)

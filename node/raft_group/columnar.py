@@ -1,0 +1,92 @@
+"""Translates Kafka batches for native readers that cannot decode them, such as those of release 0.1.0."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from typing import Final, TypeAlias
+
+from quorumlog.proto import batch_pb2
+from quorumlog.proto.batch import (
+    ENCODING_COLUMNS,
+    ENCODING_KAFKA,
+    BadBatch,
+    BatchColumns,
+    body_of,
+    decode_checked_batch,
+)
+from quorumlog.proto.checksum import crc32c
+from quorumlog.proto.kafka.records import is_compressed
+from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB
+from quorumlog.storage.view import BatchRow
+
+_Batch: TypeAlias = tuple[BatchRow, bytes]
+
+_RESPONSE_BYTES: Final = MIB  # a response takes no further batch above this
+_QUICK_BYTES: Final = 8 * 1024  # at most 1,200 records: 3 ms
+_PIECE_BYTES: Final = BATCH_BYTES_MAX // 2
+_FIELD_BYTES: Final = 32  # the most that a record or header takes in a BatchBody beside its content
+# Has a valid checksum and is no BatchBody: the reader raises UnreadableBatch, and can continue after it.
+_UNREADABLE: Final = b"\xff\xff"
+
+
+def is_quick(batches: Sequence[_Batch]) -> bool:
+    """Say whether the event loop may translate these batches itself."""
+    bodies = [body for row, body in batches if row.encoding == ENCODING_KAFKA]
+    return sum(map(len, bodies)) <= _QUICK_BYTES and not any(map(is_compressed, bodies))
+
+
+def as_columnar(batches: Sequence[_Batch], offset: int) -> tuple[list[_Batch], int]:
+    """Return columnar batches from the one with `offset` on, and where they stop early (0: they do not)."""
+    translated: list[_Batch] = []
+    size = 0
+    for stored in batches:
+        for row, body in _pieces(*stored, offset) if stored[0].encoding == ENCODING_KAFKA else [stored]:
+            translated.append((row, body))
+            size += len(body)
+            if size >= _RESPONSE_BYTES and row.next_offset < batches[-1][0].next_offset:
+                return translated, row.next_offset
+    return translated, 0
+
+
+def _pieces(row: BatchRow, body: bytes, offset: int) -> Iterator[_Batch]:
+    """Split a batch that is too large without compression. The pieces cover its offsets without a gap."""
+    try:
+        columns = decode_checked_batch(row.header(), body)
+    except BadBatch:
+        yield _with_body(row._replace(count=1), _UNREADABLE)
+        return
+    deltas, firsts = columns.offset_deltas, _firsts(columns)
+    bounds = [0, *(deltas[first] for first in firsts[1:]), row.span]
+    wanted = bisect_left(bounds, offset - row.base_offset + 1) - 1
+    for number in range(max(0, wanted), len(firsts)):
+        positions = range(firsts[number], firsts[number + 1] if number + 1 < len(firsts) else row.count)
+        base, span = bounds[number], bounds[number + 1] - bounds[number]
+        piece = row._replace(base_offset=row.base_offset + base, span=span, count=len(positions))
+        packed = body_of(
+            columns, positions, is_thinned=len(positions) < span, base_delta=base
+        ).SerializeToString()
+        yield _with_body(piece, packed if len(packed) <= BATCH_BYTES_MAX else _UNREADABLE)
+
+
+def _firsts(columns: BatchColumns) -> list[int]:
+    """Return the position of the first record of each piece."""
+    fields = len(columns) + sum(map(len, columns.headers.values()))
+    if columns.size + fields * _FIELD_BYTES <= _PIECE_BYTES:
+        return [0]
+    firsts, size = [0], 0
+    for position in range(len(columns)):
+        record = columns.record(position)
+        needed = record.size + (1 + len(record.headers)) * _FIELD_BYTES
+        if size and size + needed > _PIECE_BYTES:
+            firsts.append(position)
+            size = 0
+        size += needed
+    return firsts
+
+
+def _with_body(row: BatchRow, body: bytes) -> _Batch:
+    changed = row._replace(
+        encoding=ENCODING_COLUMNS, codec=batch_pb2.CODEC_NONE, body_size=len(body), body_crc=crc32c(body)
+    )
+    return changed, body

@@ -1,0 +1,115 @@
+"""The compression codecs of Kafka batches. Unlike ours, their frames need not state the content size."""
+
+from __future__ import annotations
+
+import io
+import zlib
+from functools import cache
+from importlib.util import find_spec
+from typing import Any, Final
+
+from quorumlog.proto import batch_pb2, codec
+from quorumlog.proto.codec import BadBody
+from quorumlog.proto.extras import EXTRAS, require
+
+NONE: Final = 0
+GZIP: Final = 1
+SNAPPY: Final = 2
+LZ4: Final = 3
+ZSTD: Final = 4
+NAMES: Final = ("none", "gzip", "snappy", "lz4", "zstd")
+
+_GZIP_WBITS: Final = 31
+# Java clients split snappy data into blocks with a size each, behind this magic number and two versions.
+_XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
+_XERIAL_HEADER_BYTES: Final = 16
+_STEP_BYTES: Final = 1 << 20
+
+
+@cache
+def has_all_codecs() -> bool:
+    """Say whether the packages for every Kafka codec are installed."""
+    return all(find_spec(module) is not None for module in EXTRAS["compression"])
+
+
+def compress(kind: int, data: bytes) -> bytes:
+    """Return the data under a codec. Raises MissingExtra."""
+    if kind == NONE:
+        return data
+    if kind == GZIP:
+        return zlib.compress(data, wbits=_GZIP_WBITS)
+    if kind == SNAPPY:
+        return bytes(_cramjam().snappy.compress_raw(data))
+    if kind == LZ4:  # Java clients read only independent blocks
+        packed: bytes = codec.lz4_frame().compress(data, block_linked=False, store_size=False)
+        return packed
+    return codec.compress(batch_pb2.CODEC_ZSTD, data)
+
+
+def decompress(kind: int, data: bytes, limit: int) -> bytes:
+    """Return at most `limit` bytes. Raises BadBody, MissingExtra."""
+    if kind == NONE:
+        return data
+    if kind == GZIP:
+        return _gunzip(data, limit)
+    if kind == SNAPPY:
+        return _unsnap(data, limit)
+    if kind == LZ4:
+        return codec.decompress(batch_pb2.CODEC_LZ4, data, limit)
+    if kind == ZSTD:
+        return _unzstd(data, limit)
+    raise BadBody(f"compression type: expected 0 to {ZSTD}, got {kind}")
+
+
+def _gunzip(data: bytes, limit: int) -> bytes:
+    decompressor = zlib.decompressobj(_GZIP_WBITS)
+    try:
+        unpacked = decompressor.decompress(data, limit + 1)
+    except zlib.error as error:
+        raise BadBody(f"cannot be decompressed: {error}") from error
+    if len(unpacked) > limit or not decompressor.eof or decompressor.unused_data:
+        raise BadBody(f"expected one gzip stream of at most {limit} bytes")
+    return unpacked
+
+
+def _unsnap(data: bytes, limit: int) -> bytes:
+    if not data.startswith(_XERIAL_MAGIC):
+        return _unsnap_block(data, limit)
+    unpacked, position = bytearray(), _XERIAL_HEADER_BYTES
+    while position < len(data):
+        end = position + 4 + int.from_bytes(data[position : position + 4], "big")
+        unpacked += _unsnap_block(data[position + 4 : end], limit - len(unpacked))
+        position = end
+    return bytes(unpacked)
+
+
+def _unsnap_block(block: bytes, limit: int) -> bytes:
+    cramjam = _cramjam()
+    try:
+        if not block or cramjam.snappy.decompress_raw_len(block) > limit:
+            raise BadBody(f"expected a snappy block of at most {limit} bytes")
+        return bytes(cramjam.snappy.decompress_raw(block))
+    except cramjam.DecompressionError as error:
+        raise BadBody(f"cannot be decompressed: {error}") from error
+
+
+def _unzstd(data: bytes, limit: int) -> bytes:
+    zstandard = codec.zstandard_module()
+    reader = zstandard.ZstdDecompressor().stream_reader(io.BytesIO(data), read_across_frames=True)
+    unpacked = bytearray()
+    try:
+        while len(unpacked) <= limit and (piece := reader.read(min(_STEP_BYTES, limit + 1))):
+            unpacked += piece
+    except zstandard.ZstdError as error:
+        raise BadBody(f"cannot be decompressed: {error}") from error
+    if len(unpacked) > limit:
+        raise BadBody(f"expected zstd frames of at most {limit} bytes")
+    return bytes(unpacked)
+
+
+@cache
+def _cramjam() -> Any:
+    require("compression", "a batch under snappy", "cramjam")
+    import cramjam
+
+    return cramjam

@@ -1,0 +1,213 @@
+"""The layout of a Kafka record batch. All numbers are big-endian.
+
+    prefix, rebuilt from the row   base offset 8 | length 4 | leader epoch 4 | magic 1 | crc 4
+    body, as stored                attributes 2 | last offset delta 4 | base timestamp 8 | max timestamp 8 |
+                                   producer id 8 | epoch 2 | sequence 4 | count 4 | records, maybe compressed
+
+    record   length | attributes 1 | timestamp delta | offset delta | key | value | header count | headers
+
+Numbers in a record are zigzag varints. A key, value or header part is its length (-1: null) and its bytes.
+Kafka's crc covers the body, so it equals BatchHeader.body_crc32c.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from quorumlog.proto.codec import BadBody
+from quorumlog.proto.encode import varint
+from quorumlog.proto.kafka import compression
+from quorumlog.proto.protocol import MIB
+
+MAGIC: Final = 2
+PREFIX: Final = struct.Struct(">qiibI")
+HEAD: Final = struct.Struct(">hiqqqhii")
+CODEC_BITS: Final = 0x07  # of the attributes
+UNPACKED_BYTES_MAX: Final = 64 * MIB
+RECORDS_MAX: Final = 131_072
+HEADERS_MAX: Final = 1 << 20  # of a whole batch: two bytes on the wire take 100 in memory
+
+_UNCOUNTED_BYTES: Final = 12  # of the prefix: the length counts what follows it
+_CONTROL_BITS: Final = 0x30  # transactional, control
+_COMMIT_KEY: Final = b"\x00\x00\x00\x01"  # version 0, type "commit"
+_COMMIT_VALUE: Final = bytes(6)  # version 0, coordinator epoch 0
+_NULL: Final = b"\x01"
+_VARINT_BITS_MAX: Final = 63
+
+
+class Head(NamedTuple):
+    """The fields of a body before its records."""
+
+    attributes: int
+    last_offset_delta: int
+    base_timestamp_ms: int
+    max_timestamp_ms: int
+    producer_id: int
+    producer_epoch: int
+    sequence: int
+    records: int
+
+
+@dataclass(slots=True)
+class Records:
+    """The records of a batch, column by column."""
+
+    unpacked: bytes
+    ends: list[int] = field(default_factory=list)  # of each record in `unpacked`
+    keys: list[bytes | None] = field(default_factory=list)
+    values: list[bytes | None] = field(default_factory=list)
+    timestamp_deltas: list[int] = field(default_factory=list)
+    offset_deltas: list[int] = field(default_factory=list)
+    # By position. A null value becomes b"", and invalid UTF-8 in a name is replaced.
+    headers: dict[int, tuple[tuple[str, bytes], ...]] = field(default_factory=dict)
+
+
+def head_of(body: bytes | memoryview) -> Head:
+    """Return the head of a body. Raises BadBody."""
+    if len(body) < HEAD.size:
+        raise BadBody(f"expected at least {HEAD.size} bytes, got {len(body)}")
+    return Head._make(HEAD.unpack_from(body))
+
+
+def is_compressed(body: bytes) -> bool:
+    """Say whether the records of a body are compressed."""
+    return bool(body[1] & CODEC_BITS)
+
+
+def length_of(body_size: int) -> int:
+    """Return the `length` of a batch with such a body."""
+    return PREFIX.size - _UNCOUNTED_BYTES + body_size
+
+
+def prefix(base_offset: int, body_size: int, crc: int) -> bytes:
+    """Return the bytes before a body. The leader epoch is unknown (-1)."""
+    return PREFIX.pack(base_offset, length_of(body_size), -1, MAGIC, crc)
+
+
+def decode(body: bytes, limit: int = UNPACKED_BYTES_MAX) -> Records:
+    """Return the records of a body; `limit`: of their uncompressed size. Raises BadBody, MissingExtra."""
+    head = head_of(body)
+    if not 0 <= head.records <= RECORDS_MAX:
+        raise BadBody(f"count: expected 0 to {RECORDS_MAX}, got {head.records}")
+    records = Records(compression.decompress(head.attributes & CODEC_BITS, body[HEAD.size :], limit))
+    try:
+        _read_records(records, head.records)
+    except IndexError:
+        raise BadBody(f"record {len(records.ends)} is truncated") from None
+    deltas = records.timestamp_deltas
+    if (
+        deltas
+        and not -(2**63)
+        <= head.base_timestamp_ms + min(deltas)
+        <= head.base_timestamp_ms + max(deltas)
+        < 2**63
+    ):
+        raise BadBody("a timestamp exceeds 64 bits")
+    return records
+
+
+def _read_records(records: Records, count: int) -> None:
+    data, at, header_count = records.unpacked, 0, 0
+    for position in range(count):
+        size, at = _signed(data, at)
+        end = at + size
+        timestamp_delta, at = _signed(data, at + 1)
+        offset_delta, at = _signed(data, at)
+        key, at = _sized(data, at)
+        value, at = _sized(data, at)
+        headers, at = _signed(data, at)
+        if headers:
+            header_count += headers
+            if headers < 0 or header_count > HEADERS_MAX:
+                raise BadBody(f"record {position}: a batch has 0 to {HEADERS_MAX} headers")
+            records.headers[position], at = _read_headers(data, at, headers)
+        if at != end:
+            raise BadBody(f"record {position}: its length is {size}, and its fields take {size + at - end}")
+        records.ends.append(end)
+        records.keys.append(key)
+        records.values.append(value)
+        records.timestamp_deltas.append(timestamp_delta)
+        records.offset_deltas.append(offset_delta)
+    if at != len(data):
+        raise BadBody(f"{count} records take {at} bytes, got {len(data)}")
+
+
+def _read_headers(data: bytes, at: int, count: int) -> tuple[tuple[tuple[str, bytes], ...], int]:
+    headers = []
+    for _ in range(count):
+        name, at = _sized(data, at)
+        value, at = _sized(data, at)
+        headers.append(((name or b"").decode(errors="replace"), value or b""))
+    return tuple(headers), at
+
+
+def _signed(data: bytes, at: int) -> tuple[int, int]:
+    number = data[at]
+    if number > 0x7F:
+        number, shift = number & 0x7F, 7
+        while (byte := data[(at := at + 1)]) > 0x7F and shift < _VARINT_BITS_MAX:
+            number |= (byte & 0x7F) << shift
+            shift += 7
+        number |= byte << shift
+        if number >> 64:
+            raise BadBody("a varint exceeds 64 bits")
+    return (number >> 1) ^ -(number & 1), at + 1
+
+
+def _sized(data: bytes, at: int) -> tuple[bytes | None, int]:
+    size, at = _signed(data, at)
+    if size < 0:
+        return None, at
+    return data[at : at + size], at + size  # the next read notices a size beyond the end
+
+
+def thin(body: bytes, positions: Sequence[int]) -> bytes:
+    """Return a body with only some records, byte for byte, under the same codec and offsets."""
+    head, records = head_of(body), decode(body)
+    starts = [0, *records.ends]
+    kept = b"".join([records.unpacked[starts[each] : starts[each + 1]] for each in positions])
+    packed = compression.compress(head.attributes & CODEC_BITS, kept)
+    return HEAD.pack(*head._replace(records=len(positions))) + packed
+
+
+def encode_record(
+    timestamp_delta: int,
+    offset_delta: int,
+    key: bytes | None,
+    value: bytes | None,
+    headers: Sequence[tuple[str, bytes]] = (),
+) -> bytes:
+    """Return one record of a batch."""
+    parts = [b"\x00", _zigzag(timestamp_delta), _zigzag(offset_delta)]
+    parts += (_NULL,) if key is None else (varint(len(key) << 1), key)
+    parts += (_NULL,) if value is None else (varint(len(value) << 1), value)
+    parts.append(varint(len(headers) << 1))
+    for name, content in headers:
+        encoded = name.encode()
+        parts += varint(len(encoded) << 1), encoded, varint(len(content) << 1), content
+    record = b"".join(parts)
+    return varint(len(record) << 1) + record
+
+
+def encode_body(
+    records: Iterable[bytes],
+    count: int,
+    last_offset_delta: int,
+    base_timestamp_ms: int,
+    max_timestamp_ms: int,
+) -> bytes:
+    """Return an uncompressed body without a producer."""
+    head = HEAD.pack(0, last_offset_delta, base_timestamp_ms, max_timestamp_ms, -1, -1, -1, count)
+    return b"".join([head, *records])
+
+
+def commit_marker() -> bytes:
+    """Return the body of a control batch. It takes one offset, and clients deliver no record for it."""
+    return HEAD.pack(_CONTROL_BITS, 0, 0, 0, 0, 0, -1, 1) + encode_record(0, 0, _COMMIT_KEY, _COMMIT_VALUE)
+
+
+def _zigzag(number: int) -> bytes:
+    return varint(number << 1 if number >= 0 else ~number << 1 | 1)
