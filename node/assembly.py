@@ -135,7 +135,13 @@ async def _load_keys(config: Config) -> Keyring:
 def _listeners(config: Config) -> dict[str, str]:
     """Return the optional listeners by name; peers do not learn of a port that the system chooses."""
     endpoints = {"http": config.http, "login": config.login}
-    return {name: str(each.advertised) for name, each in endpoints.items() if each and each.advertised.port}
+    listeners = {
+        name: str(each.advertised) for name, each in endpoints.items() if each and each.advertised.port
+    }
+    if config.kafka is not None:
+        listeners["kafka"] = ",".join(str(each.advertised) for each in config.kafka.endpoints)
+        listeners["kafka.rack"] = config.kafka.rack
+    return listeners
 
 
 def _open_log(config: Config, directory: NodeDirectory) -> Log:

@@ -20,6 +20,7 @@ from quorumlog.node.wire.front import WireFront
 from quorumlog.proto import service_pb2
 
 if TYPE_CHECKING:
+    from quorumlog.node.kafka.front import KafkaFront
     from quorumlog.node.security.tls import Certificates
 
 
@@ -36,6 +37,7 @@ class Network:
             self.certificates = Certificates(config.tls, config.cluster, config.node_id)
         self._grants = Grants(config.grants)
         self._wire: WireFront | None = None
+        self._kafka: KafkaFront | None = None
         self._raft_group: RaftGroup | None = None  # after the port: the members are not known before
         guard = (
             Guard(config.cluster, self._grants, self._is_member) if self.certificates is not None else None
@@ -65,6 +67,12 @@ class Network:
             if self._wire is not None:
                 self._wire.logins = self._login.logins
             fronts.append(self._login)
+        if config.kafka is not None:
+            from quorumlog.node.kafka.front import KafkaFront  # here, since it needs an extra
+
+            self._kafka = KafkaFront(config, raft_group, services, budget, self._grants, self.certificates)
+            self._kafka.logins = self._login.logins if self._login is not None else None
+            fronts.append(self._kafka)
         if config.http is not None:
             from quorumlog.node.http.front import HttpFront  # here, since it costs memory
 
@@ -82,7 +90,7 @@ class Network:
 
     def _cut(self, peer: str) -> None:
         """End the connection of a peer that does not read; in any thread."""
-        if self._wire is None or not self._wire.cut(peer):
+        if not any(front.cut(peer) for front in (self._wire, self._kafka) if front is not None):
             self._port.cut(peer)
             if self._login is not None:
                 self._login.port.cut(peer)

@@ -22,6 +22,8 @@ from quorumlog.node.config.peer_names import PeerNames
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.config.settings import ENVIRONMENT_PREFIX, SETTINGS, Setting, nearest
 from quorumlog.node.logs.output import Format
+from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
+from quorumlog.proto.extras import MissingExtra, require
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.text import BadText, read_path, toml_of
 
@@ -42,6 +44,7 @@ _SECTIONS = {
     "peer": "the other nodes",
     "http": "probes, metrics and the status page",
     "wire": "clients",
+    "kafka": "Kafka clients",
     "log": "the log",
     "encryption": "the log",
     "raft": "elections",
@@ -70,6 +73,16 @@ class Endpoint:
 
     listen: Address
     advertised: Address
+
+
+@dataclass(frozen=True, slots=True)
+class KafkaConfig:
+    """The Kafka listener. Several ports serve clients in different networks."""
+
+    endpoints: tuple[Endpoint, ...]
+    rack: str
+    auto_create_topics: bool
+    default_partitions: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +161,7 @@ class Config:
     audit_file: Path | None
     audit_topic_bytes: int | None  # None: there is no audit topic
     login: Endpoint | None  # None: every client needs a certificate
+    kafka: KafkaConfig | None = None  # None: Kafka clients are not served
     # The same as it was written, to be shown.
     settings: tuple[ShownSetting, ...] = field(default=(), compare=False)
 
@@ -343,6 +357,7 @@ class _Builder:
             audit_file=Path(audit) if (audit := self._optional("logging.audit", str)) else None,
             audit_topic_bytes=self._audit_topic_bytes(),
             login=self._login(client.advertised),
+            kafka=self._kafka(),
             settings=tuple(_shown(self._given, setting) for setting in SETTINGS.values()),
         )
 
@@ -527,6 +542,33 @@ class _Builder:
         if login is not None and self._tls() is None:
             raise self._wrong("login.listen", "the tls keys beside it: passwords travel only over TLS")
         return login
+
+    def _kafka(self) -> KafkaConfig | None:
+        listen, advertised = (self._optional(f"kafka.{name}", tuple) for name in ("listen", "advertised"))
+        creates, partitions = (
+            self._required("kafka.auto_create_topics", bool),
+            self._required("kafka.default_partitions", int),
+        )
+        if not 1 <= partitions <= MAX_PARTITIONS_PER_TOPIC:
+            raise self._wrong("kafka.default_partitions", f"1 to {MAX_PARTITIONS_PER_TOPIC}")
+        if listen is None:
+            if advertised is not None:
+                raise self._wrong("kafka.advertised", "kafka.listen beside it")
+            return None
+        if not all(each.port for each in listen):
+            raise self._wrong("kafka.listen", "fixed ports: every node tells clients those of the others")
+        if advertised is None and any(each.is_wildcard for each in listen):
+            problem = "must be set, because kafka.listen is not an address to connect to"
+            raise ConfigError("configuration", "kafka.advertised", problem)
+        advertised = advertised or listen
+        if len(advertised) != len(listen) or any(each.is_wildcard or not each.port for each in advertised):
+            raise self._wrong("kafka.advertised", "an address to connect to for each one in kafka.listen")
+        try:
+            require("kafka", "the Kafka listener")
+        except MissingExtra as error:
+            raise ConfigError("configuration", "kafka.listen", str(error)) from error
+        rack = self._optional("kafka.rack", str) or ""
+        return KafkaConfig(tuple(map(Endpoint, listen, advertised)), rack, creates, partitions)
 
     def _audit_topic_bytes(self) -> int | None:
         key = "logging.audit_topic_bytes"

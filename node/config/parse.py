@@ -138,6 +138,21 @@ def parse_address(value: object) -> Address:
     return Address(host, int(port))
 
 
+def parse_addresses(value: object) -> tuple[Address, ...]:
+    """Return addresses from a list, or from one text with commas."""
+    given = value.split(",") if isinstance(value, str) else value
+    if not isinstance(given, list) or not given:
+        raise BadValue("one or more addresses, such as 127.0.0.1:9092")
+    return tuple(parse_address(each.strip() if isinstance(each, str) else each) for each in given)
+
+
+def parse_switch(value: object) -> bool:
+    """Return true or false."""
+    if isinstance(value, bool | str) and (word := str(value).lower()) in ("true", "false"):
+        return word == "true"
+    raise BadValue("true or false")
+
+
 def parse_members(value: object) -> dict[str, Address]:
     """Return peer addresses by node id from `["n1=host:port", ...]`, or the same with commas in one text."""
     items = value.split(",") if isinstance(value, str) else value

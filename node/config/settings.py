@@ -12,10 +12,12 @@ from dataclasses import dataclass
 
 from quorumlog.node.config.parse import (
     parse_address,
+    parse_addresses,
     parse_count,
     parse_duration,
     parse_name,
     parse_size,
+    parse_switch,
     parse_text,
 )
 from quorumlog.node.config.peer_names import parse_peers
@@ -81,6 +83,20 @@ _TABLE = (
         "address that clients use for the fast wire (default: the listen address)",
     ),
     Setting("http.advertised", parse_address, None, "address that browsers and tools use for the HTTP port"),
+    Setting("kafka.listen", parse_addresses, None, "addresses of the ports for Kafka clients (default: off)"),
+    Setting(
+        "kafka.advertised",
+        parse_addresses,
+        None,
+        "addresses that Kafka clients connect to, one for each port (default: the listen addresses)",
+    ),
+    Setting("kafka.rack", parse_text, None, "rack of this node, for Kafka consumers with client.rack"),
+    Setting(
+        "kafka.auto_create_topics", parse_switch, "false", "create a topic when a Kafka client asks for it"
+    ),
+    Setting(
+        "kafka.default_partitions", parse_count, "1", "partitions of a topic if a Kafka client names no count"
+    ),
     Setting("raft.election_timeout_min", parse_duration, "400ms", "minimum election timeout"),
     Setting("raft.election_timeout_max", parse_duration, "800ms", "maximum election timeout"),
     Setting("raft.heartbeat", parse_duration, "100ms", "interval of an idle leader's heartbeats"),

@@ -83,6 +83,12 @@ class Grants:
             raise Refusal(Reason.NOT_CAUGHT_UP, "this node does not know the users yet")
         return self._raft_group.machine.access.users.get(name)
 
+    def users_secret(self) -> bytes:
+        """Return a secret that all nodes share, and that rarely changes: a key of the oldest password."""
+        users = self._raft_group.machine.access.users.values() if self._raft_group is not None else ()
+        oldest = min(users, key=lambda user: user.version, default=None)
+        return oldest.verifiers[0].server_key if oldest is not None else b""
+
     def in_file(self, client: Identity) -> Sequence[Grant] | None:
         """Return those of its grants that this node's table has; None: there is no table."""
         self._look()

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import hmac
 import math
 import os
 import time
@@ -34,6 +35,7 @@ CONNECTIONS_MAX: Final = 8192  # that are remembered
 
 _WRONG: Final = "wrong user, password or token"
 _MISSING: Final = "expected a user and password, or a token"
+_TOO_MANY: Final = "too many attempts to sign in; try again in a second"
 _DECOY: Final = entry_pb2.ScramVerifier(
     mechanism=scram.SHA_256,
     salt=bytes(scram.SALT_BYTES_MIN),
@@ -45,6 +47,13 @@ _DECOY: Final = entry_pb2.ScramVerifier(
 class _Login(NamedTuple):
     fingerprint: bytes  # of the authorization
     check: asyncio.Task[Certified | None]
+
+
+class Challenge(NamedTuple):
+    """A SCRAM exchange between its two steps. An unknown user has a verifier that no proof fits."""
+
+    user: entry_pb2.User | None
+    verifier: entry_pb2.ScramVerifier
 
 
 class Logins:
@@ -68,12 +77,28 @@ class Logins:
         self._by_peer[peer] = login
         if len(self._by_peer) > CONNECTIONS_MAX:
             self._by_peer.popitem(last=False)
-        certified = await asyncio.shield(login.check)  # other calls may wait for it, too
-        if certified is None:
-            raise Refusal(Reason.UNAUTHENTICATED, _WRONG)
-        if time.time() >= certified.expires_s:
-            raise Refusal(Reason.UNAUTHENTICATED, f"the token of {certified.identity} has expired")
-        return certified
+        return _valid(await asyncio.shield(login.check))  # other calls may wait for it, too
+
+    def challenge(self, name: str, mechanism: str, peer: str) -> Challenge:
+        """Begin a SCRAM exchange. Raises Refusal (BUSY, NOT_CAUGHT_UP)."""
+        user = self._grants.user(name)
+        if not self._attempts.begin(peer, name[:249], self._clock()):
+            raise Refusal(Reason.BUSY, _TOO_MANY)
+        for verifier in user.verifiers if user is not None else ():
+            if verifier.mechanism == mechanism:
+                return Challenge(user, verifier)
+        # The same salt at every node and attempt, as a real user has.
+        salt = hmac.digest(self._grants.users_secret(), f"{mechanism} {name}".encode(), "sha256")
+        decoy = entry_pb2.ScramVerifier(
+            mechanism=mechanism, salt=salt[: scram.SALT_BYTES_MIN], iterations=scram.ITERATIONS_MAX
+        )
+        return Challenge(None, decoy)
+
+    def check_proof(self, challenge: Challenge, transcript: bytes, proof: bytes, peer: str) -> Certified:
+        """End a SCRAM exchange, and return the user. Raises Refusal (UNAUTHENTICATED)."""
+        return _valid(
+            self._outcome(challenge.user, scram.proves(challenge.verifier, transcript, proof), peer)
+        )
 
     def close(self) -> None:
         """Drop the checks that wait, and end the thread."""
@@ -100,7 +125,7 @@ class Logins:
         name, password = credentials
         user = self._grants.user(name)
         if len(self._waiting) >= WAITING_MAX or not self._attempts.begin(peer, name, self._clock()):
-            raise Refusal(Reason.BUSY, "too many attempts to sign in; try again in a second")
+            raise Refusal(Reason.BUSY, _TOO_MANY)
         check = asyncio.create_task(self._check(user, password, peer))
         self._waiting.add(check)
         check.add_done_callback(self._waiting.discard)
@@ -109,9 +134,22 @@ class Logins:
     async def _check(self, user: entry_pb2.User | None, password: bytes, peer: str) -> Certified | None:
         verifier = _DECOY if user is None else min(user.verifiers, key=lambda each: each.mechanism)
         loop = asyncio.get_running_loop()
-        if not await loop.run_in_executor(self._thread, scram.matches, verifier, password) or user is None:
+        return self._outcome(
+            user, await loop.run_in_executor(self._thread, scram.matches, verifier, password), peer
+        )
+
+    def _outcome(self, user: entry_pb2.User | None, is_right: bool, peer: str) -> Certified | None:
+        if not is_right or user is None:
             # An unknown name is not logged: it may be a password in the wrong field.
             audit("login_failed", is_denied=True, caller=user.name if user else "", peer=peer, why=_WRONG)
             return None
         self._attempts.succeeded(peer, user.name)
         return Certified(Identity(user.name, user_version=user.version), user.expires_ms / 1000 or math.inf)
+
+
+def _valid(certified: Certified | None) -> Certified:
+    if certified is None:
+        raise Refusal(Reason.UNAUTHENTICATED, _WRONG)
+    if time.time() >= certified.expires_s:
+        raise Refusal(Reason.UNAUTHENTICATED, f"the token of {certified.identity} has expired")
+    return certified

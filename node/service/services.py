@@ -17,6 +17,7 @@ from quorumlog.node.service.clock_watch import ClockWatch
 from quorumlog.node.service.cluster import ClusterService, FigureService, StatusSource
 from quorumlog.node.service.duties import Duties
 from quorumlog.node.service.fetch import FetchService
+from quorumlog.node.service.group.classic.keeper import ClassicKeeper
 from quorumlog.node.service.group.keeper import GroupKeeper
 from quorumlog.node.service.group.queue.inspection import QueueInspection
 from quorumlog.node.service.group.queue.lanes import DelayService
@@ -56,7 +57,10 @@ class Services:
         self.group_streams = GroupStreams(raft_group, keeper, router)
         keys = KeyService(raft_group, router, statuses)
         self.cleaner = Cleaner(raft_group, config.log)
-        self.duties = Duties(raft_group.consensus, keeper, keys, self.cleaner, ClockWatch(raft_group))
+        self.classic = ClassicKeeper(raft_group)
+        self.duties = Duties(
+            raft_group.consensus, keeper, keys, self.cleaner, ClockWatch(raft_group), self.classic
+        )
         handlers = handlers_of(
             *(self.produce, self.produce_streams, self.fetch, self.topics, keys),
             *(self.groups, self.group_streams, self.queues),

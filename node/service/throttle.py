@@ -76,12 +76,23 @@ class Throttle:
         if self._charge(owner, kind, size):
             self._paid_s[_client(owner), kind] += size / self._limit(owner, kind)[0]
 
+    def debt_s(self, owner: str, kind: str) -> float:
+        """Return how long the owner has to wait until it has paid for what it got."""
+        if not self._limit(owner, kind)[0]:
+            return 0.0
+        return max(0.0, self._paid_s.get((_client(owner), kind), 0.0) - asyncio.get_running_loop().time())
+
+    def count_held(self, owner: str, kind: str, held_s: float) -> None:
+        """Count time for which a listener has held an owner back itself."""
+        if pattern := self._limit(owner, kind)[1]:
+            self.held_s[pattern, kind] += held_s  # type: ignore[assignment]  # typeshed knows only counts
+
     def _held(self, owner: str, kind: str, since_s: float) -> int:
         held_s = asyncio.get_running_loop().time() - since_s
         _, pattern = self._limit(owner, kind)
         if held_s <= 0 or not pattern:  # no quota is for this owner
             return 0
-        self.held_s[pattern, kind] += held_s  # type: ignore[assignment]  # typeshed knows only counts
+        self.count_held(owner, kind, held_s)
         return int(held_s * 1000)
 
     def _charge(self, owner: str, kind: str, size: int) -> float:

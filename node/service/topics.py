@@ -56,7 +56,7 @@ class TopicService:
         call.caller.require(request.name)
         require_changeable(call.caller, self._machine, request.name)
         if not is_user_topic(self._machine.topics.named(request.name)):  # else the result is TOPIC_EXISTS
-            _check_creation(request)
+            check_creation(request)
 
         async def apply(left_s: float) -> bytes:
             creation = entry_pb2.CreateTopic(name=request.name, partitions=request.partitions)
@@ -296,7 +296,7 @@ def _archived(topic: ArchivedTopic) -> service_pb2.Archived:
     )
 
 
-def _check_creation(request: service_pb2.CreateTopicRequest) -> None:
+def check_creation(request: service_pb2.CreateTopicRequest) -> None:
     """Refuse a request that the state machine would refuse in any state, without replicating it first."""
     bad_name = check_name(request.name)
     if bad_name is not None:

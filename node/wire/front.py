@@ -17,6 +17,7 @@ from quorumlog.node.security.logins import Logins
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.sockets import STRANGERS_MAX
 from quorumlog.node.wire.connection import NodeConnection
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.network.acceptor import Acceptor
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-STRANGERS_MAX: Final = 128  # connections without a certificate that have not signed in yet
 _LAST_WORDS_S: Final = 0.2  # for the ends of streams to leave
 
 

@@ -6,7 +6,7 @@ import os
 import random
 import socket
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quorumlog.proto.protocol import CLIENT_PORT
@@ -29,6 +29,7 @@ class Addresses:
     http: str = ""  # empty: no HTTP
     wire: str = ""  # empty: no fast wire
     relay: str = ""  # where its peers dial instead of `peer`, if a relay stands between the nodes
+    kafka: str = ""  # empty: no Kafka listener
 
     @classmethod
     def on_loopback(cls, *ports: int) -> Addresses:
@@ -66,6 +67,12 @@ def free_addresses(nodes: int, *, relays: bool = False) -> list[Addresses]:
     each = 5 if relays else 4
     ports = free_ports(each * nodes)
     return [Addresses.on_loopback(*ports[each * number : each * (number + 1)]) for number in range(nodes)]
+
+
+def with_kafka(addresses: list[Addresses], first_port: int = 0) -> list[Addresses]:
+    """Add a Kafka listener to each node: from `first_port` on, or on free ports."""
+    ports = range(first_port, first_port + len(addresses)) if first_port else free_ports(len(addresses))
+    return [replace(each, kafka=f"127.0.0.1:{port}") for each, port in zip(addresses, ports, strict=True)]
 
 
 def free_ports(count: int) -> list[int]:

@@ -88,6 +88,8 @@ class NodeProcess:
             own["http.listen"] = self.addresses.http
         if self.addresses.wire:
             own["wire.listen"] = self.addresses.wire
+        if self.addresses.kafka:
+            own |= {"kafka.listen": self.addresses.kafka, "kafka.auto_create_topics": "true"}
         lines = [f"# Start this node alone with: quorumlog serve --config {self.config}"]
         lines += [
             f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in {**own, **settings}.items()
@@ -100,6 +102,8 @@ class NodeProcess:
         It gets a session of its own: Ctrl-C reaches only the process that will stop it.
         """
         require("server", "a node")
+        if self.addresses.kafka:
+            require("kafka", "the Kafka listener")
         assert not self.is_running, f"{self.node_id} is running already"
         child = python_child("quorumlog.node", "--config", str(self.config))
         launcher = [child.command[0], "-I", "-S", "-c", _LAUNCHER, str(os.getpid())]

@@ -16,7 +16,7 @@ from typing import Any, Final, Self, TypeVar
 
 from quorumlog.client import AsyncClient, Client, QuorumlogError, Unavailable, UnknownTopic
 from quorumlog.client.base.loop_thread import LoopThread
-from quorumlog.local.addresses import free_addresses
+from quorumlog.local.addresses import free_addresses, with_kafka
 from quorumlog.local.cluster import STOP_TIMEOUT_S, ProcessCluster
 from quorumlog.local.observer import SETTLED_S, ClusterObserver
 from quorumlog.local.process import NodeEnded
@@ -43,11 +43,12 @@ class LocalCluster:
       a timeout, they raise TimeoutError with the last status of the nodes.
     """
 
-    def __init__(self, directory: Path | str, count: int = 3) -> None:
+    def __init__(self, directory: Path | str, count: int = 3, *, kafka: bool = False) -> None:
         if sys.platform == "win32":
             raise OSError("nodes do not run on Windows: run these tests in WSL")
         self._directory = Path(directory)
         self._count = count
+        self._has_kafka = kafka
         self._nodes = self._new_nodes()
         self._thread = LoopThread()  # its own: a test that blocks its event loop must not stop the relay
         self._relay: Relay | None = None
@@ -188,7 +189,8 @@ class LocalCluster:
     # Inside. Coroutines run on the cluster's own thread.
 
     def _new_nodes(self) -> ProcessCluster:
-        return ProcessCluster(self._directory, free_addresses(self._count, relays=True))
+        addresses = free_addresses(self._count, relays=True)
+        return ProcessCluster(self._directory, with_kafka(addresses) if self._has_kafka else addresses)
 
     def _begin(self) -> None:
         for tries_left in reversed(range(_TRIES)):

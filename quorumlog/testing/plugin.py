@@ -11,6 +11,7 @@ import pytest
 if TYPE_CHECKING:
     from quorumlog.embedded import EmbeddedLog
     from quorumlog.testing.cluster import LocalCluster
+    from quorumlog.testing.kafka import KafkaCluster
 
 
 @pytest.fixture
@@ -41,3 +42,40 @@ def quorumlog_cluster(_quorumlog_processes: LocalCluster) -> Iterator[LocalClust
         yield _quorumlog_processes
     finally:
         _quorumlog_processes.reset()
+
+
+@pytest.fixture(scope="session")
+def _quorumlog_kafka_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
+    from quorumlog.testing.kafka import KafkaCluster
+
+    with KafkaCluster(tmp_path_factory.mktemp("quorumlog-kafka"), 1) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def _quorumlog_kafka_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
+    from quorumlog.testing.kafka import KafkaCluster
+
+    with KafkaCluster(tmp_path_factory.mktemp("quorumlog-kafka-cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def quorumlog_kafka(_quorumlog_kafka_node: KafkaCluster) -> Iterator[KafkaCluster]:
+    """One node process for Kafka clients, at `bootstrap_servers`: see testing.kafka.KafkaCluster.
+
+    It starts once per session. After each test, the fixture deletes all topics and consumer groups.
+    """
+    try:
+        yield _quorumlog_kafka_node
+    finally:
+        _quorumlog_kafka_node.reset()
+
+
+@pytest.fixture
+def quorumlog_kafka_cluster(_quorumlog_kafka_nodes: KafkaCluster) -> Iterator[KafkaCluster]:
+    """As `quorumlog_kafka`, with three nodes that a test can kill, pause and cut off from each other."""
+    try:
+        yield _quorumlog_kafka_nodes
+    finally:
+        _quorumlog_kafka_nodes.reset()

@@ -46,6 +46,8 @@ class PeerState:
     http_address: str = ""  # from its last Hello; empty: it serves nothing over HTTP, or is not known
     feature_level: int = 0  # the highest that it knows; 0: it has no session now
     login_address: str = ""  # from its last Hello; empty: it takes no passwords, or is not known
+    kafka_addresses: str = ""  # from its last Hello, with commas; empty: it has no Kafka listener
+    kafka_rack: str = ""
 
 
 @dataclass(frozen=True, slots=True)

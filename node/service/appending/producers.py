@@ -41,6 +41,7 @@ class ProducerService:
                 granted=granted,
                 opener=request.opener,
                 again=request.again,
+                kafka=request.kafka and not request.name,
             )
             operation = entry_pb2.Operation(open_producer=opening)
             committed, opened = await run_alone(self._raft_group, operation, left_s)

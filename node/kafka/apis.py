@@ -1,0 +1,98 @@
+"""The table of API keys. ApiVersions, the permission checks and docs/kafka.md are derived from it.
+
+Keep the lowest versions: librdkafka before 2.11.1 turns a feature on only if one exact old version is in the
+range. Keep the highest: some new clients have nothing older.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from quorumlog.node.kafka.call import Handler, KafkaCall
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.handlers import (
+    authentication,
+    cluster,
+    configs,
+    fetch,
+    groups,
+    list_offsets,
+    membership,
+    metadata,
+    offsets,
+    produce,
+    topics,
+)
+from quorumlog.proto.methods import Method
+
+
+class Api(NamedTuple):
+    """One API key."""
+
+    key: int
+    name: str
+    lowest: int
+    highest: int
+    method: Method | None  # whose permission it needs; None: it is open before the sign-in
+    handler: Handler | None  # None: Produce, which the connection pipelines
+    lists: bool = False  # a small request may have a large response, which a thread encodes
+
+
+async def api_versions(call: KafkaCall, request: Fields) -> Fields:
+    """List the table."""
+    return {"api_keys": [versions_of(api) for api in APIS.values()]}
+
+
+def versions_of(api: Api) -> Fields:
+    """Return an entry of an ApiVersions response."""
+    return {"api_key": api.key, "min_version": api.lowest, "max_version": api.highest}
+
+
+PRODUCE: Final = Api(0, "Produce", 0, 11, Method.PRODUCE, None)
+PRODUCE_LOWEST_SERVED: Final = 3  # older ones have message formats 0 and 1
+API_VERSIONS: Final = Api(18, "ApiVersions", 0, 4, None, api_versions)
+
+_TABLE: Final = (
+    PRODUCE,
+    Api(1, "Fetch", 4, 17, Method.FETCH, fetch.fetch),
+    Api(2, "ListOffsets", 1, 11, Method.DESCRIBE_TOPIC, list_offsets.list_offsets),
+    Api(3, "Metadata", 0, 13, Method.DESCRIBE_TOPIC, metadata.metadata),
+    Api(8, "OffsetCommit", 2, 9, Method.DESCRIBE_GROUP, offsets.offset_commit),
+    Api(9, "OffsetFetch", 1, 9, Method.DESCRIBE_GROUP, offsets.offset_fetch, lists=True),
+    Api(10, "FindCoordinator", 0, 6, Method.STATUS, membership.find_coordinator),
+    Api(11, "JoinGroup", 0, 9, Method.JOIN_GROUP, membership.join_group),
+    Api(12, "Heartbeat", 0, 4, Method.JOIN_GROUP, membership.heartbeat),
+    Api(13, "LeaveGroup", 0, 5, Method.DESCRIBE_GROUP, membership.leave_group),
+    Api(14, "SyncGroup", 0, 5, Method.JOIN_GROUP, membership.sync_group),
+    Api(15, "DescribeGroups", 0, 6, Method.DESCRIBE_GROUP, groups.describe_groups, lists=True),
+    Api(16, "ListGroups", 0, 5, Method.LIST_GROUPS, groups.list_groups, lists=True),
+    Api(17, "SaslHandshake", 0, 1, None, authentication.sasl_handshake),
+    API_VERSIONS,
+    Api(19, "CreateTopics", 2, 7, Method.CREATE_TOPIC, topics.create_topics, lists=True),
+    Api(20, "DeleteTopics", 1, 6, Method.DELETE_TOPIC, topics.delete_topics),
+    Api(21, "DeleteRecords", 0, 2, Method.TRIM_TOPIC, topics.delete_records),
+    Api(22, "InitProducerId", 0, 5, Method.OPEN_PRODUCER, produce.init_producer_id),
+    Api(29, "DescribeAcls", 1, 3, Method.STATUS, cluster.describe_acls),
+    Api(32, "DescribeConfigs", 1, 4, Method.DESCRIBE_TOPIC, configs.describe_configs, lists=True),
+    Api(33, "AlterConfigs", 0, 2, Method.CONFIGURE_TOPIC, configs.alter_configs),
+    Api(35, "DescribeLogDirs", 1, 5, Method.MEASURE_TOPIC, cluster.describe_log_dirs, lists=True),
+    Api(36, "SaslAuthenticate", 0, 2, None, authentication.sasl_authenticate),
+    Api(37, "CreatePartitions", 0, 3, Method.ADD_PARTITIONS, topics.create_partitions),
+    Api(42, "DeleteGroups", 0, 2, Method.DELETE_GROUP, groups.delete_groups),
+    Api(44, "IncrementalAlterConfigs", 0, 1, Method.CONFIGURE_TOPIC, configs.incremental_alter_configs),
+    Api(46, "ListPartitionReassignments", 0, 0, Method.STATUS, cluster.list_partition_reassignments),
+    Api(47, "OffsetDelete", 0, 0, Method.SEEK_GROUP, offsets.offset_delete),
+    Api(55, "DescribeQuorum", 0, 2, Method.STATUS, cluster.describe_quorum),
+    Api(60, "DescribeCluster", 0, 2, Method.STATUS, metadata.describe_cluster),
+    Api(74, "ListConfigResources", 0, 1, Method.LIST_TOPICS, configs.list_config_resources, lists=True),
+    Api(
+        75,
+        "DescribeTopicPartitions",
+        0,
+        0,
+        Method.DESCRIBE_TOPIC,
+        metadata.describe_topic_partitions,
+        lists=True,
+    ),
+)
+APIS: Final = {api.key: api for api in _TABLE}

@@ -1,0 +1,150 @@
+"""Kafka batches on their way in and out: checks before the log, and the framing of stored batches."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from typing import Final
+
+from quorumlog.node.raft_group.reader import Batches
+from quorumlog.proto import batch_pb2
+from quorumlog.proto.batch import (
+    ENCODING_KAFKA,
+    BadBatch,
+    BadChecksum,
+    BatchError,
+    BatchTooLarge,
+    ParsedBatch,
+    decode_checked_batch,
+)
+from quorumlog.proto.checksum import crc32c
+from quorumlog.proto.kafka import compression, records
+from quorumlog.proto.protocol import MIB
+from quorumlog.storage.view import BatchRow
+
+_RECORDS_PER_BYTE_MAX: Final = 32  # each offset takes four bytes in a view, however well it compresses
+_TRANSLATED_BYTES: Final = MIB  # of one partition in a response
+_QUICK_BYTES: Final = 4 * 1024  # of columnar batches that the event loop translates itself
+_STEP_RECORDS: Final = 1_024
+_EMPTY_BYTES: Final = records.PREFIX.size + records.HEAD.size
+
+
+def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, bytes]:
+    """Return header and body of a produced batch, without decoding its records. Raises BatchError."""
+    if len(batch) > max_bytes:
+        raise BatchTooLarge(f"batch: at most {max_bytes} bytes (max.message.bytes), got {len(batch)}")
+    if len(batch) < _EMPTY_BYTES:
+        raise BadBatch(f"records: expected a batch of format {records.MAGIC}, got {len(batch)} bytes")
+    _, length, _, magic, crc = records.PREFIX.unpack_from(batch)
+    body = bytes(batch[records.PREFIX.size :])
+    if magic != records.MAGIC or length != records.length_of(len(body)):
+        raise BadBatch(f"records: expected exactly one batch of format {records.MAGIC}")
+    if crc != crc32c(body):
+        raise BadChecksum("the batch does not have the checksum that it states")
+    head = records.head_of(body)
+    if not compression.NONE <= head.attributes <= compression.ZSTD:
+        raise BadBatch(
+            f"attributes: expected a codec, and no transaction or control bit, got {head.attributes:#x}"
+        )
+    if head.records < 1 or head.records != head.last_offset_delta + 1:
+        raise BadBatch(f"count: expected {head.last_offset_delta + 1}, and at least 1, got {head.records}")
+    if head.records > (most := min(records.RECORDS_MAX, _RECORDS_PER_BYTE_MAX * len(body))):
+        raise BatchTooLarge(f"count: at most {most} records in this batch, got {head.records}")
+    header = batch_pb2.BatchHeader(
+        encoding=ENCODING_KAFKA,
+        count=head.records,
+        span=head.records,
+        first_timestamp_ms=head.base_timestamp_ms,
+        last_timestamp_ms=head.max_timestamp_ms,
+        body_crc32c=crc,
+        body_size=len(body),
+    )
+    if head.producer_id >= 0:
+        if head.producer_id == 0 or head.producer_epoch < 0 or head.sequence < 0:
+            raise BadBatch("producer: expected an id from InitProducerId, an epoch and a sequence")
+        header.producer_id, header.producer_epoch = head.producer_id, head.producer_epoch
+        header.sequence = head.sequence
+    return header, body
+
+
+def is_quick(batches: Batches) -> bool:
+    """Say whether the event loop may frame these batches itself."""
+    slow = [row for row, _ in batches if row.encoding != ENCODING_KAFKA or row.count < row.span]
+    is_plain = all(row.encoding != ENCODING_KAFKA and row.codec == batch_pb2.CODEC_NONE for row in slow)
+    return is_plain and sum(row.body_size for row in slow) <= _QUICK_BYTES
+
+
+def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_bytes: int) -> list[bytes]:
+    """Return the records of a partition in a Fetch response: at least one, whatever `max_bytes` is.
+
+    `batches` cover the offsets from `offset` to `next_offset`; `is_end`: the partition ends there.
+    Kafka's response has no field for a gap. If no record follows one, a control batch takes its last offset.
+    Raises BatchError if the first batch is columnar and cannot be decoded.
+    """
+    pieces: list[bytes] = []
+    position, room = offset, min(max_bytes, _TRANSLATED_BYTES)  # the client's position afterwards
+    for row, body in batches:
+        if row.encoding == ENCODING_KAFKA:
+            if row.count < row.span and is_end and row is batches[-1][0]:
+                row, body = _ending_at_last_record(row, body)
+            if row.next_offset > position:
+                pieces += records.prefix(row.base_offset, len(body), row.body_crc), body
+                position = row.next_offset
+            continue
+        try:
+            base, end, body, is_whole = _translated(row, body, position, room)
+        except BatchError:
+            if pieces:
+                return pieces
+            raise
+        if body:
+            pieces += records.prefix(base, len(body), crc32c(body)), body
+            position, room = end, room - len(body)
+        if not is_whole or (room <= 0 and row is not batches[-1][0]):
+            return pieces
+    if position < next_offset and (is_end or not pieces):
+        marker = records.commit_marker()
+        pieces += records.prefix(next_offset - 1, len(marker), crc32c(marker)), marker
+    return pieces
+
+
+def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]:
+    """Drop the empty offsets at a thinned batch's end: librdkafka's position() would not pass them."""
+    last = decode_checked_batch(row.header(), body).offset_deltas[-1]
+    body = (
+        records.HEAD.pack(*records.head_of(body)._replace(last_offset_delta=last)) + body[records.HEAD.size :]
+    )
+    return row._replace(span=last + 1, body_crc=crc32c(body)), body
+
+
+def _translated(row: BatchRow, body: bytes, offset: int, room: int) -> tuple[int, int, bytes, bool]:
+    """Translate a columnar batch from an offset on, within `room` but at least one record.
+
+    Returns the offsets that the result covers, its body (empty: no record is left), and whether that is all.
+    """
+    parsed = ParsedBatch(row.header(), body)
+    deltas = parsed.offset_deltas
+    first = bisect_left(deltas, offset - row.base_offset)
+    encoded: list[bytes] = []
+    timestamps: list[int] = []
+    room -= _EMPTY_BYTES
+    for start in range(first, row.count, _STEP_RECORDS):
+        columns = parsed.between(deltas[start], deltas[min(start + _STEP_RECORDS, row.count) - 1] + 1)
+        for each, delta in zip(columns.records(), columns.offset_deltas, strict=True):
+            since_ms = each.timestamp_ms - timestamps[0] if timestamps else 0
+            record = records.encode_record(
+                since_ms, delta - deltas[first], each.key, each.value, each.headers
+            )
+            room -= len(record)
+            if encoded and (room < 0 or not -(2**63) <= since_ms < 2**63):
+                break
+            if not -(2**63) <= each.timestamp_ms < 2**63:
+                raise BadBatch("a timestamp exceeds 64 bits")
+            encoded.append(record)
+            timestamps.append(each.timestamp_ms)
+        if first + len(encoded) < start + len(columns):
+            break
+    if not encoded:
+        return offset, offset, b"", True
+    base, last = deltas[first], deltas[first + len(encoded) - 1]
+    made = records.encode_body(encoded, len(encoded), last - base, timestamps[0], max(timestamps))
+    return row.base_offset + base, row.base_offset + last + 1, made, first + len(encoded) == row.count

@@ -1,0 +1,137 @@
+"""Brokers: the members and the leader, as Kafka clients see them."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import math
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from quorumlog.node.config.node_config import KafkaConfig
+from quorumlog.node.config.parse import BadValue, parse_address
+from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.proto import service_pb2
+from quorumlog.proto.deadline import Deadline
+from quorumlog.raft.base.errors import RaftError
+from quorumlog.raft.base.status import Role
+
+_BIRTH_BYTES: Final = 8  # of a topic's id; the rest is its number
+
+
+class Broker(NamedTuple):
+    """A member with a Kafka listener. The fields are those of Kafka's responses."""
+
+    node_id: int
+    host: str
+    port: int
+    rack: str | None
+
+
+class View(NamedTuple):
+    """The cluster at one moment. Every partition has the same leader and replicas."""
+
+    brokers: tuple[Broker, ...]
+    leader: Broker
+    epoch: int
+    replicas: tuple[int, ...]
+    in_sync: tuple[int, ...]
+
+
+class Brokers:
+    """Nodes may have several listeners; a client is told those of the position that it has connected to."""
+
+    def __init__(self, raft_group: RaftGroup, config: KafkaConfig) -> None:
+        self.addresses = [str(each.advertised) for each in config.endpoints]  # of this node
+        self._raft_group = raft_group
+        self._consensus = raft_group.consensus
+        self._rack = config.rack
+        self._last_leader = self._consensus.node_id
+        self._leaderless_s = asyncio.get_running_loop().time()  # since when; inf: a leader is known
+        self._consensus.on_role.append(self._on_role)
+
+    @property
+    def is_cut_off(self) -> bool:
+        """True if this node has known no leader for longer than an election takes."""
+        return asyncio.get_running_loop().time() > self._leaderless_s + self._raft_group.leader_wait_s
+
+    @property
+    def number(self) -> int:
+        """This node's broker id; 0 if it is no member."""
+        member = self._consensus.members.get(self._consensus.node_id)
+        return member.number if member is not None else 0
+
+    @property
+    def cluster_id(self) -> str:
+        """The cluster's id in Kafka's notation."""
+        return base64.urlsafe_b64encode(self._raft_group.machine.birth_id).decode().rstrip("=")
+
+    async def confirm(self) -> bool:
+        """Wait until this node has everything that was acknowledged; False: no leader confirms that.
+
+        During an election this waits for its outcome, so a client learns the new leader at its first try.
+        """
+        if self.is_cut_off:
+            return False
+        deadline = Deadline.after(self._raft_group.leader_wait_s, asyncio.get_running_loop().time)
+        try:
+            await self._raft_group.freshness.reached(service_pb2.CONSISTENCY_LINEARIZABLE, 0, deadline)
+        except (Refusal, RaftError):
+            return False
+        return True
+
+    def view(self, listener: int) -> View:
+        """Return the cluster for a client of the listener at this position."""
+        consensus = self._consensus
+        members, peers = consensus.members, consensus.peers
+        found = {consensus.node_id: _broker(self.number, self.addresses, listener, self._rack)}
+        for name, peer in peers.items():
+            # One that is down is left out, unless this node itself may be the one that is cut off.
+            if peer.connected or name == self._last_leader or consensus.leader_id is None:
+                addresses = peer.kafka_addresses.split(",")
+                found[name] = _broker(members[name].number, addresses, listener, peer.kafka_rack)
+        brokers = {name: each for name, each in sorted(found.items()) if each is not None}
+        own = brokers[consensus.node_id]
+        leader = brokers.get(self._last_leader, own)  # never none: some clients would fail their writes
+        if self.is_cut_off and (others := [each for each in brokers.values() if each is not own]):
+            leader = others[int(asyncio.get_running_loop().time()) % len(others)]  # they may know more
+        voters = {name: member.number for name, member in members.items() if not member.learner}
+        lagging = {name for name, peer in peers.items() if not peer.connected or peer.state == "snapshot"}
+        replicas = sorted(voters.values())
+        in_sync = [number for name, number in voters.items() if name not in lagging]
+        return View(
+            tuple(brokers.values()),
+            leader,
+            consensus.term,
+            tuple(replicas),
+            tuple(sorted({*in_sync, leader.node_id})),
+        )
+
+    def topic_id(self, topic_id: int) -> bytes:
+        """Return a topic's id in Kafka's 16 bytes."""
+        return self._birth + topic_id.to_bytes(16 - _BIRTH_BYTES, "big")
+
+    def topic_with_id(self, topic_id: bytes) -> Topic | None:
+        """Return the topic that a Kafka id stands for."""
+        if not topic_id.startswith(self._birth):
+            return None
+        return self._raft_group.machine.topics.with_id(int.from_bytes(topic_id[_BIRTH_BYTES:], "big"))
+
+    @property
+    def _birth(self) -> bytes:
+        return self._raft_group.machine.birth_id[:_BIRTH_BYTES].ljust(_BIRTH_BYTES, b"\x00")
+
+    def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
+        if leader_id is not None:
+            self._last_leader, self._leaderless_s = leader_id, math.inf
+        else:
+            self._leaderless_s = min(self._leaderless_s, asyncio.get_running_loop().time())
+
+
+def _broker(number: int, addresses: list[str], listener: int, rack: str) -> Broker | None:
+    with suppress(BadValue):  # it has no Kafka listener
+        address = parse_address(addresses[min(listener, len(addresses) - 1)])
+        return Broker(number, address.host, address.port, rack or None)
+    return None

@@ -1,0 +1,125 @@
+"""KafkaCall: one request as its handler sees it, and Context: the parts of the node that all handlers use."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from typing import Any, Final, Protocol, TypeAlias, TypeVar
+
+from google.protobuf.message import Message
+
+from quorumlog.node.config.node_config import Config, KafkaConfig
+from quorumlog.node.kafka.brokers import Brokers, View
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.sasl import Sasl
+from quorumlog.node.kafka.time_index import TimeIndex
+from quorumlog.node.machine.topics import Topic, unknown_partition
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.reserved_topics import queue_id_of
+from quorumlog.node.service.call import Caller
+from quorumlog.node.service.response_budget import ResponseBudget
+from quorumlog.node.service.services import Services
+from quorumlog.proto.methods import Method
+from quorumlog.proto.reason import Reason
+
+_Response = TypeVar("_Response", bound=Message)
+
+NOT_REQUESTED: Final = -(2**31)  # in place of authorized operations
+
+
+@dataclass(slots=True)
+class Context:
+    """See the module."""
+
+    config: Config
+    kafka: KafkaConfig
+    raft_group: RaftGroup
+    services: Services
+    budget: ResponseBudget
+    brokers: Brokers
+    time_index: TimeIndex
+
+
+class Client(Protocol):
+    """The connection of a request."""
+
+    peer: str  # as quotas and logs name it
+    host: str
+    listener: int  # the position in `kafka.listen`
+    sasl: Sasl
+
+    def charge(self, owner: str, kind: str, size: int) -> int:
+        """Charge a quota; return for how many ms the connection is not read afterwards."""
+
+    async def reserve(self, size: int) -> None:
+        """Return when the node has room for a response of this size. Raises Refusal (BUSY)."""
+
+
+@dataclass(slots=True)
+class KafkaCall:
+    """See the module. It is also the Call that the services get."""
+
+    context: Context
+    client: Client
+    caller: Caller
+    owner: str
+    version: int
+    response_class: Any
+    client_id: str
+    throttled_ms: int = 0
+    may_forward: bool = True
+
+    @property
+    def view(self) -> View:
+        """The brokers and the leader, with the addresses for this client."""
+        return self.context.brokers.view(self.client.listener)
+
+    def topic(self, name: str) -> Topic:
+        """Return a topic that the caller has the right to. Raises Refusal."""
+        self.caller.require(name)
+        topic = self.context.raft_group.reader.topic(name)
+        if queue_id_of(topic) is not None:  # delayed jobs have no meaning for a Kafka client
+            raise Refusal(Reason.UNKNOWN_TOPIC, f"topic {name} does not exist")
+        return topic
+
+    def place(self, name: str, partition: int) -> Place:
+        """Return a partition of such a topic. Raises Refusal."""
+        topic = self.topic(name)
+        if not 0 <= partition < len(topic.partitions):
+            raise Refusal.of(unknown_partition(topic, partition))
+        return Place(topic, partition)
+
+    def visible_topics(self) -> list[Topic]:
+        """Return the topics that the caller may know of, by name."""
+        topics = self.context.raft_group.machine.topics.by_name()
+        return [each for each in topics if self.caller.sees(each.name) and queue_id_of(each) is None]
+
+    async def native(self, method: Method, request: Message, response: type[_Response]) -> _Response:
+        """Call a service, which checks the rights, audits, and forwards to the leader."""
+        call = replace(self, caller=self.caller.calling(method))
+        call.caller.admit()
+        raw = await self.context.services.runner.handlers[method](request.SerializeToString(), call)
+        return response.FromString(raw or b"")
+
+    def charge(self, kind: str, size: int) -> None:
+        """Count against a quota. The response tells the client for how long it is throttled."""
+        if self.context.raft_group.machine.quotas:
+            self.throttled_ms = max(self.throttled_ms, self.client.charge(self.owner, kind, size))
+
+    def time_left_s(self, default_s: float) -> float:
+        """See Call."""
+        return default_s
+
+    def share(self) -> int:
+        """See Call."""
+        return self.context.budget.share()
+
+    async def reserve(self, size: int) -> None:
+        """See Call."""
+        await self.client.reserve(size)
+
+
+# Returns the response: its fields, or the pieces of its encoding. If it raises, the connection is closed.
+Handler: TypeAlias = Callable[[KafkaCall, Fields], Awaitable[Fields | list[bytes]]]

@@ -1,0 +1,164 @@
+"""Reads requests. Every length is compared with the bytes that are left before anything is allocated.
+
+No handler needs a tagged field, so all are skipped. A null array that must not be null is read as empty.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from functools import cache, partial
+from itertools import groupby
+from typing import Any, Final, TypeAlias
+
+from quorumlog.node.kafka.codec.schema import Field, Fields, fields_of
+
+ELEMENTS_MAX: Final = 100_000  # of all arrays and tags in a request; a cluster has 20,000 partitions at most
+_STRING_BYTES_MAX: Final = 32_767
+_FIXED: Final = {
+    "bool": "?",
+    "int8": "b",
+    "int16": "h",
+    "int32": "i",
+    "int64": "q",
+    "timedelta_i32": "i",
+    "timedelta_i64": "q",
+    "uuid": "16s",
+}
+_INT16, _INT32 = struct.Struct(">h"), struct.Struct(">i")
+
+
+class BadRequest(ValueError):
+    """The bytes are no request that this node can answer. Kafka has no error for that but to disconnect."""
+
+
+class Cursor:
+    """A position in a frame. All methods raise BadRequest."""
+
+    __slots__ = ("at", "data", "elements", "elements_max")
+
+    def __init__(self, data: bytes, at: int = 0) -> None:
+        self.data = data
+        self.at = at
+        self.elements = 0
+        self.elements_max = ELEMENTS_MAX
+
+    def unpack(self, layout: struct.Struct) -> tuple[Any, ...]:
+        """Read numbers of a fixed size."""
+        return layout.unpack_from(self.data, self._skip(layout.size))
+
+    def varint(self) -> int:
+        """Read an unsigned number of at most five bytes."""
+        number = 0
+        for shift in range(0, 35, 7):
+            byte = self.data[self._skip(1)]
+            number |= (byte & 0x7F) << shift
+            if byte < 0x80:
+                return number
+        raise BadRequest("a varint exceeds 32 bits")
+
+    def string(self, is_flexible: bool, is_nullable: bool = True) -> str | None:
+        """Read a text."""
+        size = self.varint() - 1 if is_flexible else self.unpack(_INT16)[0]
+        if size < 0:
+            return None if is_nullable else ""
+        if size > _STRING_BYTES_MAX:
+            raise BadRequest(f"a string has at most {_STRING_BYTES_MAX} bytes, got {size}")
+        try:
+            return self.data[self._skip(size) : self.at].decode()
+        except UnicodeDecodeError:
+            raise BadRequest("a string is not UTF-8") from None
+
+    def view(self, is_flexible: bool) -> memoryview:
+        """Read bytes without a copy; null is empty."""
+        size = max(0, self._length(is_flexible))
+        return memoryview(self.data)[self._skip(size) : self.at]
+
+    def array(self, is_flexible: bool, is_nullable: bool, read: _Read) -> list[Any] | None:
+        """Read an array of items."""
+        count = self._length(is_flexible)
+        if count < 0:
+            return None if is_nullable else []
+        self._count(count)
+        return [read(self) for _ in range(count)]
+
+    def skip_tags(self) -> None:
+        """Skip the tagged fields at the end of a struct."""
+        if count := self.varint():
+            self._count(count)
+            for _ in range(count):
+                self.varint()
+                self._skip(self.varint())
+
+    def _length(self, is_flexible: bool) -> int:
+        length: int = self.varint() - 1 if is_flexible else self.unpack(_INT32)[0]
+        return length
+
+    def _count(self, count: int) -> None:
+        self.elements += count
+        if self.elements > self.elements_max or count > len(self.data) - self.at:
+            raise BadRequest(
+                f"an array of {count} elements exceeds the frame, or {ELEMENTS_MAX} in a request"
+            )
+
+    def _skip(self, size: int) -> int:
+        at = self.at
+        if at + size > len(self.data):
+            raise BadRequest(f"{size} bytes at position {at} exceed the frame of {len(self.data)}")
+        self.at = at + size
+        return at
+
+
+_Read: TypeAlias = Callable[[Cursor], Any]
+
+
+@cache
+def reader_of(kind: Any) -> Callable[[Cursor], Fields]:
+    """Return the function that reads a message or struct of this class."""
+    is_flexible: bool = kind.__flexible__
+    steps: list[tuple[list[str], struct.Struct | _Read]] = []  # adjacent numbers are read in one step
+    untagged = [each for each in fields_of(kind).values() if not each.is_tagged]
+    for is_fixed, run in groupby(untagged, lambda each: each.kafka_type in _FIXED and not each.is_array):
+        fields = list(run)
+        if is_fixed:
+            layout = struct.Struct(">" + "".join(_FIXED[each.kafka_type] for each in fields))
+            steps.append(([each.name for each in fields], layout))
+        else:
+            steps += [([each.name], _field_reader(each, is_flexible)) for each in fields]
+
+    def read(cursor: Cursor) -> Fields:
+        found: Fields = {}
+        for names, step in steps:
+            if isinstance(step, struct.Struct):
+                found.update(zip(names, cursor.unpack(step), strict=True))
+            else:
+                found[names[0]] = step(cursor)
+        if is_flexible:
+            cursor.skip_tags()
+        return found
+
+    return read
+
+
+def _field_reader(field: Field, is_flexible: bool) -> _Read:
+    item = _item_reader(field, is_flexible)
+    if field.is_array:
+        return partial(Cursor.array, is_flexible=is_flexible, is_nullable=field.is_nullable, read=item)
+    if field.struct is not None and field.is_nullable:
+        marker = struct.Struct(">b")
+        return lambda cursor: item(cursor) if cursor.unpack(marker)[0] >= 0 else None
+    return item
+
+
+def _item_reader(field: Field, is_flexible: bool) -> _Read:
+    if field.struct is not None:
+        return reader_of(field.struct)
+    if field.kafka_type == "string":
+        is_nullable = field.is_nullable and not field.is_array
+        return lambda cursor: cursor.string(is_flexible, is_nullable)
+    if field.kafka_type == "records":
+        return lambda cursor: cursor.view(is_flexible)
+    if field.kafka_type == "bytes":
+        return lambda cursor: bytes(cursor.view(is_flexible))
+    layout = struct.Struct(">" + _FIXED[field.kafka_type])
+    return lambda cursor: cursor.unpack(layout)[0]

@@ -1,0 +1,377 @@
+"""KafkaConnection: splits frames, starts their handlers, and responds in the order of the requests.
+
+    frame   size 4 | API key 2 | version 2 | correlation id 4 | client id | tags, if flexible | request
+
+Produce requests begin in order and overlap. Every other request runs alone. While a request cannot begin,
+nothing more is read, so a connection holds one waiting frame at most.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+import struct
+from collections import deque
+from collections.abc import Coroutine
+from dataclasses import dataclass
+from functools import partial
+from time import perf_counter
+from typing import Any, Final, Protocol, cast
+
+from quorumlog.node.kafka.apis import API_VERSIONS, APIS, PRODUCE, PRODUCE_LOWEST_SERVED, Api, versions_of
+from quorumlog.node.kafka.call import Context, KafkaCall
+from quorumlog.node.kafka.codec.errors import ErrorCode
+from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
+from quorumlog.node.kafka.codec.schema import Fields, message_class
+from quorumlog.node.kafka.codec.writer import encode
+from quorumlog.node.kafka.handlers.produce import Production
+from quorumlog.node.kafka.sasl import Sasl
+from quorumlog.node.logs.request import begin_request
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.security.access import Certified
+from quorumlog.node.security.logins import Logins
+from quorumlog.node.service.call import ANYONE, Caller
+from quorumlog.node.service.response_budget import ResponseSlot
+from quorumlog.node.service.throttle import ASKING
+from quorumlog.node.sockets import notice_silence, peer_name
+from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import MIB
+from quorumlog.raft.base.errors import RaftError
+
+logger = logging.getLogger(__name__)
+
+FRAME_BYTES_MAX: Final = 20 * MIB
+SMALL_BYTES: Final = (
+    64 * 1024
+)  # the largest frame before the sign-in; larger ones count against the node's cap
+_IN_THREAD_BYTES: Final = 8 * 1024  # of a request that a thread parses, and whose response it encodes
+_INLINE_ELEMENTS: Final = 4_096  # of a Produce request that the event loop parses
+_PIPELINED_MAX: Final = 128
+_SIGN_IN_S: Final = 10.0
+_THROTTLE_LOOK_S: Final = 1.0  # the quota may change meanwhile
+_SIZE, _HEADER = struct.Struct(">i"), struct.Struct(">hhi")
+_RESPONSE_HEADER: Final = struct.Struct(">ii")  # size, correlation id
+
+
+class Office(Protocol):
+    """What all connections share."""
+
+    context: Context
+    logins: Logins | None
+
+    def enter(self, connection: KafkaConnection) -> bool:
+        """Return whether a new connection may stay."""
+
+    def leave(self, connection: KafkaConnection) -> None:
+        """It has ended."""
+
+    def signed_in(self, connection: KafkaConnection) -> None:
+        """It is no stranger any more."""
+
+    def holds(self, connection: KafkaConnection, size: int) -> None:
+        """Note the request bytes of a connection; 0 if they are few. This may close any connection."""
+
+    def caller(self, method: str, proof: Certified | bytes | None, peer: str) -> Caller:
+        """Return the caller, as it is judged for a method. Raises Refusal."""
+
+
+@dataclass(slots=True)
+class _Request:
+    api: Api
+    correlation: int
+    size: int
+    began_s: float
+    has_tags: bool = False  # in its response's header
+    response: list[bytes] | None = None  # empty: there is none to send
+
+
+class KafkaConnection(asyncio.Protocol):
+    """See the module, and Client in call.py."""
+
+    transport: asyncio.Transport
+    sasl: Sasl
+
+    def __init__(self, office: Office, listener: int) -> None:
+        self.peer = self.host = ""
+        self.listener = listener
+        self.is_stranger = False  # it has no certificate, and has not signed in yet
+        self.task: asyncio.Task[None] | None = None  # nothing else begins while there is one
+        self._office = office
+        self._context = office.context
+        self._certificate: bytes | None = None
+        self._buffer = bytearray()
+        self._requests: deque[_Request] = deque()  # begun, and not sent yet
+        self._client_id = ""
+        self._timer: asyncio.TimerHandle | None = None  # ends a stranger, or looks whether a quota is paid
+        self._debts: set[tuple[str, str]] = set()  # owner and kind of the quotas that mute it
+        self._slots: list[ResponseSlot] = []  # of responses that the socket has not taken
+        self._reserved: ResponseSlot | None = None
+        self._is_full = self._is_paused = self._is_advancing = self._is_holding = False
+
+    # asyncio.Protocol
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """See asyncio."""
+        self.transport = cast("asyncio.Transport", transport)
+        address = transport.get_extra_info("peername")
+        self.peer, self.host = peer_name(address), address[0] if address else ""
+        tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
+        self._certificate = tls.getpeercert(binary_form=True) if tls is not None else None
+        self.is_stranger = tls is not None and self._certificate is None
+        self.sasl = Sasl(self._office.logins, self.peer)
+        notice_silence(transport.get_extra_info("socket"))
+        if not self._office.enter(self):
+            self.transport.abort()
+        elif self.is_stranger:
+            self._timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self.transport.abort)
+
+    def data_received(self, data: bytes) -> None:
+        """See asyncio."""
+        self._buffer += data
+        self._advance()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """See asyncio. Writes that were proposed may still be applied."""
+        if self.task is not None:
+            self.task.cancel()
+        self._cancel_timer()
+        self._buffer = bytearray()
+        self._release()
+        self._office.leave(self)
+
+    def pause_writing(self) -> None:
+        """See asyncio: a client that reads no responses may send no requests."""
+        self._is_full = True
+
+    def resume_writing(self) -> None:
+        """See asyncio."""
+        self._is_full = False
+        slots, self._slots = self._slots, []
+        for slot in slots:
+            slot.release()
+        self._advance()
+
+    # Client
+
+    def charge(self, owner: str, kind: str, size: int) -> int:
+        """See Client."""
+        throttle = self._context.services.throttle
+        throttle.owe(owner, kind, size)
+        if (debt_s := throttle.debt_s(owner, kind)) > 0:
+            throttle.count_held(owner, kind, debt_s)
+            self._debts.add((owner, kind))
+            self._mute(debt_s)
+        return min(int(debt_s * 1000), 2**31 - 1)
+
+    async def reserve(self, size: int) -> None:
+        """See Client."""
+        self._reserved = await self._context.budget.reserve(size)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a request waits for its response."""
+        return bool(self._requests)
+
+    def close(self, why: str, level: int = logging.INFO) -> None:
+        """End the connection after the responses that were sent."""
+        if not self.transport.is_closing():
+            logger.log(
+                level, "Kafka client %r at %s is disconnected: %s", self._client_id[:100], self.peer, why
+            )
+            self.transport.close()
+
+    # Requests.
+
+    def _advance(self) -> None:
+        """Begin the requests that may begin."""
+        if self._is_advancing:  # a response that came at once
+            return
+        self._is_advancing = True
+        try:
+            waits = self._begin_all()
+        except (BadRequest, Refusal) as error:
+            self.close(str(error))
+            return
+        finally:
+            self._is_advancing = False
+        if self.transport.is_closing():
+            return
+        # With a small backlog it reads on: only then does it see that the client has gone.
+        if (pauses := waits and len(self._buffer) > SMALL_BYTES) != self._is_paused:
+            self._is_paused = pauses
+            (self.transport.pause_reading if pauses else self.transport.resume_reading)()
+        held = len(self._buffer) + (
+            self._requests[-1].size if self.task is not None and self._requests else 0
+        )
+        if held > SMALL_BYTES or self._is_holding:
+            self._is_holding = held > SMALL_BYTES
+            self._office.holds(self, held if self._is_holding else 0)
+
+    def _begin_all(self) -> bool:
+        """Return whether a whole frame has to wait."""
+        buffer = self._buffer
+        while len(buffer) >= _SIZE.size and not self.transport.is_closing():
+            (size,) = _SIZE.unpack_from(buffer)
+            if not _HEADER.size <= size <= (most := SMALL_BYTES if self.is_stranger else FRAME_BYTES_MAX):
+                raise BadRequest(f"a frame has {_HEADER.size} to {most} bytes, got {size}")
+            end = _SIZE.size + size
+            if len(buffer) < _SIZE.size + _HEADER.size:
+                break
+            key, version, correlation = _HEADER.unpack_from(buffer, _SIZE.size)
+            api = _api(key, version)
+            if len(buffer) < end:
+                break
+            if self.task is not None or self._is_full or self._debts:
+                return True
+            if len(self._requests) >= (_PIPELINED_MAX if api is PRODUCE else 1):
+                return True
+            with memoryview(buffer) as view:
+                frame = bytes(view[_SIZE.size : end])
+            del buffer[:end]
+            self._requests.append(request := _Request(api, correlation, size, perf_counter()))
+            self._begin(request, version, Cursor(frame, _HEADER.size))
+        return False
+
+    def _begin(self, request: _Request, version: int, cursor: Cursor) -> None:
+        api = request.api
+        self._client_id = cursor.string(is_flexible=False) or ""
+        if api is API_VERSIONS and version > api.highest:  # in a version that every client reads
+            refusal = {"error_code": ErrorCode.unsupported_version, "api_keys": [versions_of(api)]}
+            self._finish(request, [encode(message_class(api.name, 0, "Response"), refusal)])
+            return
+        kind = message_class(api.name, version, "Request")
+        if kind.__flexible__:
+            cursor.skip_tags()
+        request.has_tags = kind.__flexible__ and api is not API_VERSIONS
+        call = self._call(api, version)
+        if api is not PRODUCE:
+            self._start(self._handle(request, call, kind, cursor))
+            return
+        start, cursor.elements_max = cursor.at, _INLINE_ELEMENTS
+        try:
+            production = Production(call, reader_of(kind)(cursor), partial(self._produced, request))
+        except BadRequest:  # or too large to parse here
+            self._start(self._produce_slowly(request, call, kind, Cursor(cursor.data, start)))
+            return
+        if not production.begin_now():
+            self._start(production.begin())
+
+    def _call(self, api: Api, version: int) -> KafkaCall:
+        caller: Caller = ANYONE
+        if api.method is not None:
+            if self.is_stranger:
+                raise BadRequest(f"{api.name} needs a client certificate, or SASL first")
+            caller = self._office.caller(api.method, self.sasl.user or self._certificate, self.peer)
+        owner = caller.identity.name if caller.identity is not None else self.peer
+        response_class = message_class(api.name, version, "Response")
+        call = KafkaCall(self._context, self, caller, owner, version, response_class, self._client_id)
+        if api.method is not None and api.method is not Method.JOIN_GROUP:  # a muted member would expire
+            call.charge(ASKING, 1)
+        return call
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        self.task = asyncio.get_running_loop().create_task(work)
+        self.task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self.task = None
+        if not task.cancelled() and (error := task.exception()) is not None:
+            if not isinstance(error, BadRequest | Refusal | RaftError):
+                logger.error("unexpected error in a Kafka request", exc_info=error)
+            self.close(f"{self._requests[-1].api.name if self._requests else 'a request'}: {error}")
+        self._advance()
+
+    async def _parsed(self, kind: Any, cursor: Cursor) -> Fields:
+        if len(cursor.data) <= _IN_THREAD_BYTES:
+            return reader_of(kind)(cursor)
+        executor = self._context.raft_group.executor
+        return await asyncio.get_running_loop().run_in_executor(executor, reader_of(kind), cursor)
+
+    async def _handle(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
+        assert request.api.handler is not None, "only Produce has none"
+        begin_request()
+        response = await request.api.handler(call, await self._parsed(kind, cursor))
+        if isinstance(response, dict):
+            encoding = partial(encode, call.response_class, response | {"throttle_time": call.throttled_ms})
+            if request.api.lists or request.size > _IN_THREAD_BYTES:
+                executor = self._context.raft_group.executor
+                response = [await asyncio.get_running_loop().run_in_executor(executor, encoding)]
+            else:
+                response = [encoding()]
+        self._finish(request, response)
+        if self.sasl.has_failed:
+            self.close("SASL has failed", logging.DEBUG)  # the audit log has it, within limits
+        elif self.is_stranger and self.sasl.user is not None:
+            self.is_stranger = False
+            self._cancel_timer()
+            self._office.signed_in(self)
+
+    async def _produce_slowly(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
+        await Production(call, await self._parsed(kind, cursor), partial(self._produced, request)).begin()
+
+    # Responses.
+
+    def _produced(self, request: _Request, response: list[bytes] | bool) -> None:
+        if response is False:  # the only way to tell a client with acks=0
+            self.close("a write with acks=0 has failed")
+        self._finish(request, [] if isinstance(response, bool) else response)
+        if self._buffer:  # not from within the callback of a commit
+            asyncio.get_running_loop().call_soon(self._advance)
+
+    def _finish(self, request: _Request, response: list[bytes]) -> None:
+        request.response = response
+        requests, durations = self._requests, self._context.services.runner.calls.durations
+        while requests and (pieces := requests[0].response) is not None:
+            done = requests.popleft()
+            if pieces and not self.transport.is_closing():
+                self._send(done, pieces)
+            durations[f"Kafka{done.api.name}", "OK"].add(perf_counter() - done.began_s)
+
+    def _send(self, request: _Request, pieces: list[bytes]) -> None:
+        tags = b"\x00" if request.has_tags else b""
+        size = _SIZE.size + len(tags) + sum(map(len, pieces))
+        self.transport.write(b"".join([_RESPONSE_HEADER.pack(size, request.correlation), tags, *pieces]))
+        if self._reserved is not None:
+            self._reserved.release()
+            self._reserved = None
+        if self._is_full:
+            self._slots.append(slot := self._context.budget.hold(size))
+            slot.sent_to(lambda: self.peer)
+
+    def _release(self) -> None:
+        for slot in filter(None, (*self._slots, self._reserved)):
+            slot.release()
+        self._slots, self._reserved = [], None
+
+    # Quotas.
+
+    def _mute(self, debt_s: float) -> None:
+        self._cancel_timer()
+        self._timer = asyncio.get_running_loop().call_later(
+            min(debt_s, _THROTTLE_LOOK_S), self._look_at_debts
+        )
+
+    def _look_at_debts(self) -> None:
+        throttle = self._context.services.throttle
+        if (debt_s := max(throttle.debt_s(*each) for each in self._debts)) > 0:
+            self._mute(debt_s)
+        else:
+            self._debts.clear()
+            self._advance()
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+
+def _api(key: int, version: int) -> Api:
+    """Return the API of a request that can be answered. Raises BadRequest."""
+    api = APIS.get(key)
+    if api is None:
+        raise BadRequest(f"API key {key}, version {version}, is not served")
+    lowest = PRODUCE_LOWEST_SERVED if api is PRODUCE else api.lowest
+    if version < lowest or (version > api.highest and api is not API_VERSIONS):
+        raise BadRequest(f"{api.name} (key {key}): expected version {lowest} to {api.highest}, got {version}")
+    return api

@@ -1,0 +1,40 @@
+"""SaslHandshake and SaslAuthenticate. After a failure the connection is closed."""
+
+from __future__ import annotations
+
+from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.codec.errors import ErrorCode
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.proto.reason import Reason
+
+
+async def sasl_handshake(call: KafkaCall, request: Fields) -> Fields:
+    """Choose the mechanism. Version 0 is only advertised, so that librdkafka turns SASL on."""
+    sasl, code = call.client.sasl, ErrorCode.none
+    if call.version == 0:
+        code = ErrorCode.unsupported_version
+    elif sasl.mechanism:
+        code = ErrorCode.illegal_sasl_state
+    elif request["mechanism"] not in sasl.mechanisms:
+        code = ErrorCode.unsupported_sasl_mechanism
+    sasl.mechanism, sasl.has_failed = request["mechanism"], bool(code)
+    return {"error_code": code, "mechanisms": sasl.mechanisms}
+
+
+async def sasl_authenticate(call: KafkaCall, request: Fields) -> Fields:
+    """Do one step of the mechanism."""
+    sasl = call.client.sasl
+    if not sasl.mechanism or sasl.user is not None:
+        sasl.has_failed = True
+        return {
+            "error_code": ErrorCode.illegal_sasl_state,
+            "error_message": "expected SaslHandshake first, and once",
+        }
+    try:
+        return {"auth_bytes": await sasl.step(request["auth_bytes"])}
+    except Refusal as refusal:
+        if refusal.refused.reason is not Reason.UNAUTHENTICATED:
+            raise  # clients retry after a disconnect, and never after this error code
+        sasl.has_failed = True
+        return {"error_code": ErrorCode.sasl_authentication_failed, "error_message": str(refusal)}

@@ -1,0 +1,90 @@
+"""DescribeLogDirs, DescribeQuorum, ListPartitionReassignments and DescribeAcls."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from typing import Final
+
+from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.codec.errors import CLUSTER, ErrorCode
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.handlers.items import outcome
+from quorumlog.node.raft_group.reader import Place
+
+_METADATA_TOPIC: Final = "__cluster_metadata"  # Kafka's name for the Raft log
+
+
+async def describe_log_dirs(call: KafkaCall, request: Fields) -> Fields:
+    """Describe this node's one data directory, with the size of each partition."""
+    return {
+        "results": [await outcome(_directory(call, request), CLUSTER, log_dir=str(call.context.config.data))]
+    }
+
+
+async def _directory(call: KafkaCall, request: Fields) -> Fields:
+    call.caller.admit()
+    asked = (
+        None
+        if request["topics"] is None
+        else {each["topic"]: set(each["partitions"]) for each in request["topics"]}
+    )
+    topics = []
+    for topic in call.visible_topics():
+        numbers = [
+            each
+            for each in range(len(topic.partitions))
+            if asked is None or each in asked.get(topic.name, ())
+        ]
+        sizes = [await call.context.raft_group.reader.measure(Place(topic, number)) for number in numbers]
+        if sizes:
+            partitions = [{"partition_index": each.partition, "partition_size": each.bytes} for each in sizes]
+            topics.append({"name": topic.name, "partitions": partitions})
+            await asyncio.sleep(0)
+    usage = await asyncio.to_thread(shutil.disk_usage, call.context.config.data)
+    return {"topics": topics, "total_bytes": usage.total, "usable_bytes": usage.free}
+
+
+async def describe_quorum(call: KafkaCall, request: Fields) -> Fields:
+    """Describe the Raft group. Only the leader knows how far the other members are."""
+    return await outcome(_quorum(call), CLUSTER)
+
+
+async def _quorum(call: KafkaCall) -> Fields:
+    call.caller.admit()
+    await call.context.brokers.confirm()
+    consensus, view = call.context.raft_group.consensus, call.view
+    ends = {
+        name: peer.match_index + 1 if consensus.is_leader else -1 for name, peer in consensus.peers.items()
+    }
+    replicas: dict[bool, list[Fields]] = {False: [], True: []}
+    for name, member in consensus.members.items():
+        end = ends.get(name, consensus.commit_index + 1)
+        replicas[member.learner].append({"replica_id": member.number, "log_end_offset": end})
+    partition = {
+        "leader_id": view.leader.node_id,
+        "leader_epoch": view.epoch,
+        "high_watermark": consensus.commit_index + 1,
+        "current_voters": replicas[False],
+        "observers": replicas[True],
+    }
+    return {
+        "topics": [{"topic_name": _METADATA_TOPIC, "partitions": [partition]}],
+        "nodes": [
+            {"node_id": each.node_id, "listeners": [{"name": "KAFKA", **each._asdict()}]}
+            for each in view.brokers
+        ],
+    }
+
+
+async def list_partition_reassignments(call: KafkaCall, request: Fields) -> Fields:
+    """There are none: every voter has every partition."""
+    return {"topics": []}
+
+
+async def describe_acls(call: KafkaCall, request: Fields) -> Fields:
+    """Tools hide their ACL pages at this error."""
+    return {
+        "error_code": ErrorCode.security_disabled,
+        "error_message": "grants are managed with `quorumlog grant`",
+    }

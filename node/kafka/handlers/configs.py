@@ -1,0 +1,183 @@
+"""DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.codec.errors import ADMIN, ErrorCode, KafkaError
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.handlers.items import Confirmed, outcome
+from quorumlog.node.kafka.handlers.membership import SESSION_MS
+from quorumlog.node.kafka.topic_configs import (
+    BATCH_BYTES,
+    BOOLEAN,
+    CONFIGS,
+    INT,
+    LIST,
+    LONG,
+    STRING,
+    changes_for,
+    config_named,
+    configs_of,
+    items,
+)
+from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
+
+_TOPIC, _BROKER = 2, 4  # resource types
+_SET_FOR_TOPIC, _STATIC, _DEFAULT = 1, 4, 5  # sources
+_SET, _DELETE, _APPEND, _SUBTRACT = range(4)
+_ENTRIES_MAX: Final = 200_000  # of a response; each is a dictionary until it is encoded
+
+
+def config_entries(configs: Mapping[str, str]) -> list[Fields]:
+    """Return every topic config with its value and source; `configs`: those that are set."""
+    return [
+        {
+            "name": name,
+            "value": configs.get(name, config.default),
+            "config_source": _SET_FOR_TOPIC if name in configs else _DEFAULT,
+            "config_type": config.kind,
+        }
+        for name, config in CONFIGS.items()
+    ]
+
+
+def given_configs(given: list[Fields]) -> dict[str, str]:
+    """Return the configs of a request by name. Raises KafkaError."""
+    for each in given:
+        if each["value"] is None:
+            raise KafkaError(ErrorCode.invalid_config, f"Null value not supported for {each['name'][:100]}")
+    return {each["name"]: each["value"] for each in given}
+
+
+def _broker_entries(call: KafkaCall) -> list[Fields]:
+    """Return the broker configs that tools look for. They describe the node, and cannot be set."""
+    kafka, replicas = call.context.kafka, len(call.view.replicas)
+    configs = {
+        "auto.create.topics.enable": (BOOLEAN, str(kafka.auto_create_topics).lower()),
+        "broker.id": (INT, call.context.brokers.number),
+        "broker.rack": (STRING, kafka.rack),
+        "compression.type": (STRING, "producer"),
+        "default.replication.factor": (INT, replicas),
+        "delete.topic.enable": (BOOLEAN, "true"),
+        "group.max.session.timeout.ms": (INT, SESSION_MS[-1]),
+        "group.min.session.timeout.ms": (INT, SESSION_MS[0]),
+        "inter.broker.protocol.version": (STRING, "3.9"),
+        "log.cleanup.policy": (LIST, "delete"),
+        "log.message.timestamp.type": (STRING, "CreateTime"),
+        "log.retention.bytes": (LONG, -1),
+        "log.retention.ms": (LONG, -1),
+        "message.max.bytes": (INT, BATCH_BYTES),
+        "min.insync.replicas": (INT, replicas // 2 + 1),
+        "node.id": (INT, call.context.brokers.number),
+        "num.partitions": (INT, kafka.default_partitions),
+    }
+    return [
+        {"name": name, "value": str(value), "read_only": True, "config_source": _STATIC, "config_type": kind}
+        for name, (kind, value) in configs.items()
+    ]
+
+
+def _names(resource: Fields) -> Fields:
+    return {"resource_type": resource["resource_type"], "resource_name": resource["resource_name"]}
+
+
+async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
+    """Describe the configs of topics, or of this broker."""
+    confirmed, room = Confirmed(call), _ENTRIES_MAX
+
+    async def describe(resource: Fields) -> Fields:
+        nonlocal room
+        kind, name, keys = (
+            resource["resource_type"],
+            resource["resource_name"],
+            resource["configuration_keys"],
+        )
+        if room <= 0:
+            raise KafkaError(ErrorCode.invalid_request, "the request names too many resources")
+        if kind == _TOPIC:
+            await confirmed()
+            entries = config_entries(configs_of(call.topic(name).settings))
+        elif kind == _BROKER and name in ("", str(call.context.brokers.number)):
+            entries = _broker_entries(call) if name else []  # "" has the defaults that were set dynamically
+        else:
+            raise KafkaError(ErrorCode.invalid_request, "only topics and this broker have configs")
+        entries = [each for each in entries if not keys or each["name"] in keys]
+        for each in entries if request["include_synonyms"] else ():
+            each["synonyms"] = [
+                {"name": each["name"], "value": each["value"], "source": each["config_source"]}
+            ]
+        room -= len(entries)
+        await asyncio.sleep(0)
+        return {"configs": entries}
+
+    return {
+        "results": [await outcome(describe(each), ADMIN, **_names(each)) for each in request["resources"]]
+    }
+
+
+async def alter_configs(call: KafkaCall, request: Fields) -> Fields:
+    """Replace the configs of topics. Settings that Kafka has no name for stay as they are."""
+    return await _alter(call, request, lambda present, given: given_configs(given))
+
+
+async def incremental_alter_configs(call: KafkaCall, request: Fields) -> Fields:
+    """Change single configs of topics."""
+    return await _alter(call, request, _changed)
+
+
+def _changed(configs: dict[str, str], changes: list[Fields]) -> dict[str, str]:
+    if len({each["name"] for each in changes}) < len(changes):
+        raise KafkaError(ErrorCode.invalid_request, "the request names a config more than once")
+    for change in changes:
+        name, operation = change["name"], change["config_operation"]
+        config = config_named(name)
+        if operation == _DELETE:
+            configs.pop(name, None)
+        elif operation == _SET:
+            configs |= given_configs([change])
+        elif operation in (_APPEND, _SUBTRACT) and config.kind == LIST:
+            present, given = items(configs.get(name, config.default)), items(given_configs([change])[name])
+            kept = (
+                present + given if operation == _APPEND else [each for each in present if each not in given]
+            )
+            configs[name] = ",".join(dict.fromkeys(kept))
+        else:
+            raise KafkaError(ErrorCode.invalid_config, f"operation {operation} does not apply to {name}")
+    return configs
+
+
+async def _alter(
+    call: KafkaCall, request: Fields, change: Callable[[dict[str, str], list[Fields]], dict[str, str]]
+) -> Fields:
+    confirmed = Confirmed(call)
+
+    async def alter(resource: Fields) -> None:
+        if resource["resource_type"] != _TOPIC:
+            raise KafkaError(
+                ErrorCode.invalid_request, "only topics can be configured; see `quorumlog cluster config`"
+            )
+        await confirmed()
+        topic = call.topic(resource["resource_name"])
+        settings = changes_for(change(configs_of(topic.settings), resource["configs"]), topic.settings)
+        if not request["validate_only"]:
+            configuring = service_pb2.ConfigureTopicRequest(name=topic.name, settings=settings)
+            await call.native(Method.CONFIGURE_TOPIC, configuring, service_pb2.TopicResponse)
+
+    return {"responses": [await outcome(alter(each), ADMIN, **_names(each)) for each in request["resources"]]}
+
+
+async def list_config_resources(call: KafkaCall, request: Fields) -> Fields:
+    """List topics and brokers. Version 0 lists only subscriptions for client metrics, and there are none."""
+    kinds = request.get("resource_types", [0]) or [_TOPIC, _BROKER]
+    await call.context.brokers.confirm()
+    names = {
+        _TOPIC: [topic.name for topic in call.visible_topics()],
+        _BROKER: [str(broker.node_id) for broker in call.view.brokers],
+    }
+    found = [(kind, name) for kind in dict.fromkeys(kinds) for name in names.get(kind, ())]
+    return {"config_resources": [{"resource_type": kind, "resource_name": name} for kind, name in found]}

@@ -1,0 +1,216 @@
+"""Fetch: any node serves it from its applied state. There are no fetch sessions, so every request is full."""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from dataclasses import dataclass, field
+from typing import Final
+
+from quorumlog.node.kafka import batches
+from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.codec import writer
+from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.raft_group.leadership import rests_on_state
+from quorumlog.node.raft_group.reader import MAX_BATCHES, MAX_BYTES, Place, Selection
+from quorumlog.node.raft_group.refusal import shutting_down
+from quorumlog.node.service.fetch import MAX_WAIT_S
+from quorumlog.node.service.slices import Slices
+from quorumlog.node.service.throttle import READING
+from quorumlog.proto.batch import BatchError
+from quorumlog.proto.kafka.records import PREFIX
+from quorumlog.raft.base.errors import NotConfirmed
+
+_ROWS_MAX: Final = 2_048  # in a response
+_ROW_US: Final = 8
+_PARTITION: Final = struct.Struct(">ihqq")  # partition, error, high watermark, last stable offset
+_INT32, _INT64, _NO_SESSION = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">hi")
+_LOOK_S: Final = 1.0  # a long wait notices within this time that the node is cut off
+
+
+@dataclass(slots=True)
+class _Wanted:
+    """One partition of a request."""
+
+    topic: Fields
+    number: int
+    offset: int
+    max_bytes: int
+    place: Place | None = None
+    error: Exception | None = None
+    selected: Selection | None = None
+    bounds: tuple[int, int] = (-1, -1)  # start and end, when it was selected
+    records: list[bytes] = field(default_factory=list)
+
+
+async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
+    """Return the batches at some offsets; wait until there are `min_bytes` of them, or the time is over."""
+    if request.get("session_id") and request["session_epoch"] > 0:
+        return _response(call, [], [], -1, ErrorCode.fetch_session_id_not_found)
+    wanted = [
+        _Wanted(topic, each["partition"], each["fetch_offset"], max(0, each["partition_max_bytes"]))
+        for topic in request["topics"]
+        for each in topic["partitions"]
+    ]
+    call.context.raft_group.consensus.catch_up()
+    if _resolve(call, wanted):  # only a node that has everything may say that something does not exist
+        is_confirmed = await call.context.brokers.confirm()
+        doubtful = _resolve(call, wanted)
+        for each in () if is_confirmed else doubtful:
+            each.error = NotConfirmed("no leader is known")
+    replica = _preferred_replica(call, request.get("rack_id", ""))
+    if replica < 0:
+        await _read(call, wanted, await _wait(call, wanted, request))
+    return _response(call, request["topics"], wanted, replica, ErrorCode.none)
+
+
+def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
+    """Find the partitions. Return those whose error may only mean that this node lags."""
+    consensus, doubtful = call.context.raft_group.consensus, []
+    for each in wanted:
+        each.error = None
+        try:
+            if consensus.lacks_state or consensus.lacks_files:
+                raise NotConfirmed("this node is still fetching its data")
+            place = each.place = call.place(_name(call, each.topic), each.number)
+            each.bounds = place.partition.start_offset, place.partition.next_offset
+            if each.offset > each.bounds[1]:
+                doubtful.append(each)
+        except Exception as error:  # noqa: BLE001 - each partition has its own outcome
+            each.error = error
+            if rests_on_state(error) or isinstance(error, KafkaError):
+                doubtful.append(each)
+    return doubtful
+
+
+def _name(call: KafkaCall, topic: Fields) -> str:
+    if "topic" in topic:
+        return str(topic["topic"])
+    found = call.context.brokers.topic_with_id(topic["topic_id"])
+    if found is None:
+        raise KafkaError(ErrorCode.unknown_topic_id)
+    return found.name
+
+
+def _preferred_replica(call: KafkaCall, rack: str) -> int:
+    """Return a follower in the client's rack (KIP-392), or -1."""
+    if not rack or rack == call.context.kafka.rack or not call.context.raft_group.consensus.is_leader:
+        return -1
+    view = call.view
+    return next(
+        (each.node_id for each in view.brokers if each.rack == rack and each.node_id in view.in_sync), -1
+    )
+
+
+async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields) -> int:
+    """Select the batches to send; return the room in the response."""
+    loop, context = asyncio.get_running_loop(), call.context
+    until_s = loop.time() + min(request["max_wait"] / 1000, MAX_WAIT_S)
+    keys = {each.place.key for each in wanted if each.place is not None}
+    while True:
+        room = max(0, min(request["max_bytes"], MAX_BYTES, call.share()))
+        is_ready = _select(call, wanted, room, request["min_bytes"])
+        if is_ready or not keys or (left_s := until_s - loop.time()) <= 0:
+            return room
+        await context.raft_group.tails.wait_any(keys, min(left_s, _LOOK_S))
+
+
+def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: int) -> bool:
+    """Return whether the response should go now."""
+    context, size, rows, is_ready = call.context, 0, 0, False
+    reader = context.raft_group.reader
+    elsewhere: Exception | None = None
+    if not context.services.runner.is_open:
+        elsewhere = shutting_down()
+    elif context.brokers.is_cut_off:
+        elsewhere = NotConfirmed("this node hears no leader")
+    for each in wanted:
+        each.selected, each.error = None, each.error or elsewhere
+        if each.error is not None or (place := each.place) is None:
+            is_ready = True
+            continue
+        try:
+            each.bounds = place.partition.start_offset, place.partition.next_offset
+            if each.offset == each.bounds[1] or rows >= _ROWS_MAX:
+                reader.check_offset(place, each.offset)
+                continue
+            call.caller.require(place.topic.name)  # it may have lost the right while it waited
+            most = min(each.max_bytes, room - size)
+            selected = reader.select(place, each.offset, max(0, most - _overhead(most)))
+        except Exception as error:  # noqa: BLE001 - as above
+            each.error, is_ready = error, True
+            continue
+        is_ready = is_ready or selected.next_offset < each.bounds[1] or not selected.located
+        if not rows or selected.body_bytes <= most:  # the first batch goes whatever its size
+            each.selected = selected
+            size += selected.size
+            rows += len(selected.located) + 1
+        else:
+            is_ready = True
+    return is_ready or size >= min_bytes
+
+
+def _overhead(most: int) -> int:
+    """Return the room to leave for the prefixes of the batches: one is at most half of its body."""
+    return min(most // 3, MAX_BATCHES * PREFIX.size)
+
+
+async def _read(call: KafkaCall, wanted: list[_Wanted], room: int) -> None:
+    chosen = [(each, each.selected) for each in wanted if each.selected is not None]
+    if not chosen:
+        return
+    raft_group, slices, size = call.context.raft_group, Slices(), 0
+    await call.reserve(sum(selected.size for _, selected in chosen))
+    for each, selected in chosen:
+        try:
+            found = await raft_group.reader.batches(selected)
+            most = min(each.max_bytes, room - size)
+            given = found, each.offset, selected.next_offset, selected.next_offset == each.bounds[1], most
+            if batches.is_quick(found):
+                records = batches.framed(*given)
+            else:
+                loop = asyncio.get_running_loop()
+                records = await loop.run_in_executor(raft_group.executor, batches.framed, *given)
+        except BatchError:
+            each.error = KafkaError(ErrorCode.corrupt_message)
+        except Exception as error:  # noqa: BLE001 - as above
+            each.error = error
+        else:
+            if not size or size + sum(map(len, records)) <= room:
+                each.records, each.bounds = (
+                    records,
+                    (each.bounds[0], max(each.bounds[1], selected.next_offset)),
+                )
+                size += sum(map(len, records))
+                selected.count()
+        await slices.spend(_ROW_US * len(selected.located))
+    call.charge(READING, size)
+
+
+def _response(
+    call: KafkaCall, topics: list[Fields], wanted: list[_Wanted], replica: int, code: int
+) -> list[bytes]:
+    version, is_flexible = call.version, call.response_class.__flexible__
+    end, remaining = b"\x00" if is_flexible else b"", iter(wanted)
+    no_aborted = writer.length(0, is_flexible)
+    pieces = [_INT32.pack(call.throttled_ms), _NO_SESSION.pack(code, 0) if version >= 7 else b""]
+    pieces.append(writer.length(len(topics), is_flexible))
+    for topic in topics:
+        name = topic["topic_id"] if version >= 13 else writer.string(topic["topic"], is_flexible)
+        pieces += name, writer.length(len(topic["partitions"]), is_flexible)
+        for _, each in zip(topic["partitions"], remaining, strict=False):
+            error = 0 if each.error is None else failure(each.error, PARTITIONS)["error_code"]
+            start, watermark = (-1, -1) if error else each.bounds
+            pieces += (
+                _PARTITION.pack(each.number, error, watermark, watermark),
+                _INT64.pack(start) if version >= 5 else b"",
+                no_aborted,
+                _INT32.pack(-1 if error else replica) if version >= 11 else b"",
+                writer.length(sum(map(len, each.records)), is_flexible),
+                *each.records,
+                end,
+            )
+        pieces.append(end)
+    pieces.append(end)
+    return pieces

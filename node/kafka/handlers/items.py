@@ -1,0 +1,57 @@
+"""A request names several items, and each gets its own outcome, in the same order."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.codec.errors import Area, failure
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.service.slices import Slices
+from quorumlog.raft.base.errors import NotConfirmed
+
+_ITEM_US = 20
+
+
+async def outcome(work: Awaitable[Fields | None], area: Area, /, **names: object) -> Fields:
+    """Return the entry of one item: its names, and its result or error."""
+    try:
+        return {**names, **(await work or {})}
+    except Exception as error:  # noqa: BLE001 - the table knows each, or logs it
+        return {**names, **failure(error, area)}
+
+
+async def by_partition(
+    topics: list[Fields],
+    area: Area,
+    work: Callable[[str, Fields], Awaitable[Fields | None]],
+    /,
+    **unknown: int,
+) -> list[Fields]:
+    """Return the entries of topics and their partitions; `unknown`: the fields beside an error."""
+    slices, entries = Slices(), []
+    for topic in topics:
+        partitions = []
+        for each in topic["partitions"]:
+            number = each["partition_index"]
+            partitions.append(
+                await outcome(work(topic["name"], each), area, partition_index=number, **unknown)
+            )
+            await slices.spend(_ITEM_US)
+        entries.append({"name": topic["name"], "partitions": partitions})
+    return entries
+
+
+class Confirmed:
+    """Makes the reads of one request linearizable, with one round trip for all its items."""
+
+    def __init__(self, call: KafkaCall) -> None:
+        self._call = call
+        self._is_confirmed: bool | None = None
+
+    async def __call__(self) -> None:
+        """Raise NotConfirmed unless this node has everything that was acknowledged before the request."""
+        if self._is_confirmed is None:
+            self._is_confirmed = await self._call.context.brokers.confirm()
+        if not self._is_confirmed:
+            raise NotConfirmed("no leader is known")

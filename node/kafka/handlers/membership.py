@@ -1,0 +1,204 @@
+"""FindCoordinator, JoinGroup, SyncGroup, Heartbeat and LeaveGroup."""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from typing import Any, Final
+
+from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, KafkaError
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.handlers.items import outcome
+from quorumlog.node.kafka.handlers.produce import NO_TRANSACTIONS
+from quorumlog.node.machine.group.classic import is_open_to_kafka
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
+from quorumlog.node.raft_group.proposals import PROPOSAL_S
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.service.group.classic.keeper import ClassicKeeper
+from quorumlog.node.service.group.classic.rebalance import GroupError, Joined, Participant
+from quorumlog.node.service.group.requests import group_named, require_quota
+from quorumlog.proto import entry_pb2
+
+SESSION_MS: Final = range(1_000, 1_800_001)  # Kafka's maximum
+_GROUP, _TRANSACTION = 0, 1  # types of coordinators
+_CLIENT_ID_LENGTH: Final = 100  # that a member keeps
+
+
+async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
+    """Name the leader for every group."""
+    await call.context.brokers.confirm()
+    kind, found = request.get("key_type", _GROUP), call.view.leader._asdict()
+    if kind != _GROUP:
+        code = (
+            ErrorCode.transactional_id_authorization_failed
+            if kind == _TRANSACTION
+            else ErrorCode.invalid_request
+        )
+        message = NO_TRANSACTIONS if kind == _TRANSACTION else f"key type: expected {_GROUP}, got {kind}"
+        found = {"node_id": -1, "port": -1, "error_code": code, "error_message": message}
+    return found | {"coordinators": [found | {"key": key} for key in request.get("coordinator_keys", ())]}
+
+
+async def coordinating(call: KafkaCall, name: str) -> ClassicKeeper:
+    """Return the keeper, if the caller may use the group and this node coordinates. Raises otherwise."""
+    call.caller.require_group(name)
+    keeper, consensus = call.context.services.classic, call.context.raft_group.consensus
+    if not keeper.is_ready and consensus.leader_id == consensus.node_id:
+        raise KafkaError(ErrorCode.coordinator_load_in_progress)
+    keeper.now_s()
+    return keeper
+
+
+async def kafka_group(call: KafkaCall, name: str) -> Group:
+    """Return a group for Kafka consumers, created if there is none."""
+    group = await group_named(
+        call.context.raft_group, entry_pb2.CreateGroup(name=name), call.caller, PROPOSAL_S
+    )
+    if not is_open_to_kafka(group):
+        raise KafkaError(ErrorCode.inconsistent_group_protocol)
+    return group
+
+
+async def join_group(call: KafkaCall, request: Fields) -> Fields:
+    """Wait for the next generation."""
+    return await outcome(_join(call, request), GROUPS, member_id=request["member_id"])
+
+
+async def _join(call: KafkaCall, request: Fields) -> Fields:
+    name, is_new, protocol_type = request["group_id"], not request["member_id"], request["protocol_type"]
+    keeper = await coordinating(call, name)
+    member = _participant(call, request)
+    await kafka_group(call, name)
+    rebalancer = keeper.rebalancer(name)
+    before = rebalancer.members.get(member.kafka_id)
+    keeper.check_room(name, before is None, member.size - (before.size if before is not None else 0))
+    if before is None and member.identity and not (is_new and rebalancer.has_instance(member.instance_id)):
+        try:
+            count = keeper.members_of(member.identity)
+            require_quota(call.context.raft_group, member.identity, "max_members", count, "members of groups")
+        except Refusal:
+            raise GroupError("group_max_size_reached") from None
+    if is_new and not member.instance_id and call.version >= 4:
+        rebalancer.offer(member, protocol_type, keeper.now_s())
+        keeper.changed(name, rebalancer)
+        return {"error_code": ErrorCode.member_id_required, "member_id": member.kafka_id}
+    waiter = _Waiter()
+    member.on_join = waiter.end
+    rebalancer.join(member, protocol_type, keeper.now_s(), is_new=is_new)
+    keeper.changed(name, rebalancer)
+    joined: Joined = await waiter.outcome()
+    # Before version 9 a static leader that has come back can only be kept from assigning by naming another.
+    hides_lead = joined.keeps_assignment and joined.members and call.version < 9
+    members = [] if hides_lead else joined.members
+    return {
+        "generation_id": joined.generation,
+        "protocol_type": protocol_type,
+        "protocol_name": joined.protocol,
+        "leader": f"{joined.leader}-before" if hides_lead else joined.leader,
+        "skip_assignment": joined.keeps_assignment and bool(members),
+        "member_id": member.kafka_id,
+        "members": [
+            {"member_id": kafka_id, "group_instance_id": instance_id or None, "metadata": metadata}
+            for kafka_id, instance_id, metadata in members
+        ],
+    }
+
+
+def _participant(call: KafkaCall, request: Fields) -> Participant:
+    session_ms, instance_id = request["session_timeout"], request.get("group_instance_id") or ""
+    if session_ms not in SESSION_MS:
+        raise KafkaError(ErrorCode.invalid_session_timeout)
+    if max(len(instance_id), len(request["protocol_type"])) > MAX_NAME_BYTES:
+        raise KafkaError(ErrorCode.invalid_request)
+    client_id, identity = call.client_id[:_CLIENT_ID_LENGTH], call.caller.identity
+    rebalance_ms = request.get("rebalance_timeout", -1)
+    return Participant(
+        request["member_id"] or f"{instance_id or client_id}-{uuid.uuid4()}",
+        instance_id,
+        client_id,
+        call.client.host,
+        identity.name if identity is not None else "",
+        session_ms,
+        rebalance_ms if rebalance_ms > 0 else session_ms,
+        {each["name"]: each["metadata"] for each in request["protocols"]},
+    )
+
+
+async def sync_group(call: KafkaCall, request: Fields) -> Fields:
+    """Wait for the assignment, which the group's leader sends."""
+    return await outcome(_sync(call, request), GROUPS)
+
+
+async def _sync(call: KafkaCall, request: Fields) -> Fields:
+    name = request["group_id"]
+    keeper = await coordinating(call, name)
+    rebalancer = keeper.rebalancer(name)
+    member = rebalancer.current(*_member_of(request), request["generation_id"])
+    protocol = {"protocol_type": rebalancer.protocol_type, "protocol_name": rebalancer.protocol}
+    if any(request.get(key) not in (None, value) for key, value in protocol.items()):
+        raise KafkaError(ErrorCode.inconsistent_group_protocol)
+    assignments = {each["member_id"]: each["assignment"] for each in request["assignments"]}
+    if assignments:
+        replaced = sum(len(each.assignment) for each in rebalancer.members.values())
+        keeper.check_room(name, 0, sum(map(len, assignments.values())) - replaced)
+    waiter = _Waiter()
+    rebalancer.sync(member, assignments, waiter.end, keeper.now_s())
+    if rebalancer.unsaved:
+        keeper.changed(name, rebalancer)
+    return protocol | {"assignment": await waiter.outcome()}
+
+
+async def heartbeat(call: KafkaCall, request: Fields) -> Fields:
+    """Renew a member's session, and tell it of a rebalance."""
+
+    async def beat() -> None:
+        keeper = await coordinating(call, request["group_id"])
+        rebalancer = keeper.rebalancer(request["group_id"])
+        rebalancer.heartbeat(
+            rebalancer.current(*_member_of(request), request["generation_id"]), keeper.now_s()
+        )
+
+    return await outcome(beat(), GROUPS)
+
+
+async def leave_group(call: KafkaCall, request: Fields) -> Fields:
+    """Remove members. Before version 3 the request names one, and its error is that of the response."""
+
+    async def leave() -> Fields:
+        name, members = request["group_id"], []
+        keeper = await coordinating(call, name)
+        rebalancer = keeper.rebalancer(name)
+        for each in request.get("members", [request]):
+            entry = {"member_id": each["member_id"], "group_instance_id": each.get("group_instance_id")}
+            try:
+                rebalancer.leave(*_member_of(each), keeper.now_s())
+            except GroupError as error:
+                entry["error_code"] = ErrorCode[error.code]
+            members.append(entry)
+        keeper.changed(name, rebalancer)
+        await keeper.replicated(name)
+        return {"members": members} if "members" in request else members[0]
+
+    return await outcome(leave(), GROUPS)
+
+
+def _member_of(request: Fields) -> tuple[str, str]:
+    return request["member_id"], request.get("group_instance_id") or ""
+
+
+class _Waiter:
+    """A request that waits for a Rebalancer. The member stays if its connection closes meanwhile."""
+
+    def __init__(self) -> None:
+        self._future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+
+    def end(self, result: object) -> None:
+        if not self._future.done():
+            self._future.set_result(result)
+
+    async def outcome(self) -> Any:
+        if isinstance(result := await self._future, GroupError):
+            raise result
+        return result

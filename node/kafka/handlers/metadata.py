@@ -1,0 +1,166 @@
+"""Metadata and the other descriptions of topics and brokers."""
+
+from __future__ import annotations
+
+import struct
+from functools import lru_cache
+from typing import Any, Final
+
+from quorumlog.node.kafka.brokers import View
+from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
+from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
+from quorumlog.node.kafka.codec.schema import Fields, fields_of
+from quorumlog.node.kafka.codec.writer import encode, encode_around
+from quorumlog.node.kafka.handlers.operations import cluster_operations, topic_operations
+from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
+from quorumlog.node.raft_group.leadership import rests_on_state
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.reserved_topics import is_audit_topic
+from quorumlog.node.service.slices import Slices
+from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
+from quorumlog.proto.reason import Reason
+from quorumlog.raft.base.errors import RaftError
+
+_TOPIC_US: Final = 40
+_PARTITIONS_PER_PAGE: Final = 2_000
+_BROKERS: Final = 1  # an endpoint type; the other is controllers
+_INDEX: Final = struct.Struct(">hi")  # a partition begins with its error code and its number
+_NO_ID: Final = bytes(16)
+
+
+async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
+    """Describe the brokers, and some or all topics. Topics may be created on the way."""
+    is_confirmed = await call.context.brokers.confirm()
+    asked = request["topics"]
+    found: list[Topic | Fields] = []
+    if asked is None or (call.version == 0 and not asked):
+        found += call.visible_topics()
+    else:
+        creates = call.context.kafka.auto_create_topics and request.get("allow_auto_topic_creation", True)
+        for name, topic_id in dict.fromkeys((each["name"], each.get("topic_id", _NO_ID)) for each in asked):
+            found.append(await _find(call, name, topic_id, is_confirmed=is_confirmed, creates=creates))
+    view, kind, slices, encoded = call.view, fields_of(call.response_class)["topics"].struct, Slices(), []
+    for each in found:
+        if isinstance(each, Topic):
+            with_operations = request.get("include_topic_authorized_operations")
+            operations = topic_operations(call.caller, each.name) if with_operations else NOT_REQUESTED
+            topic_id, count = call.context.brokers.topic_id(each.topic_id), len(each.partitions)
+            encoded.append(_encoded(kind, each.name, topic_id, count, is_audit_topic(each), operations, view))
+        else:
+            encoded.append(encode(kind, each))
+        await slices.spend(_TOPIC_US)
+    cluster = _cluster(call, request, view)
+    return [encode_around(call.response_class, cluster, "topics", len(encoded), b"".join(encoded))]
+
+
+async def _find(
+    call: KafkaCall, name: str | None, topic_id: bytes, *, is_confirmed: bool, creates: bool
+) -> Topic | Fields:
+    """Return a topic, or its entry with an error."""
+    try:
+        if name and topic_id == _NO_ID:
+            return await _named(call, name, creates and is_confirmed)
+        if (topic := call.context.brokers.topic_with_id(topic_id)) is None:
+            code = ErrorCode.invalid_topic_exception if topic_id == _NO_ID else ErrorCode.unknown_topic_id
+            raise KafkaError(code)
+        return call.topic(topic.name)
+    except (Refusal, RaftError, KafkaError) as error:
+        code = failure(error, PARTITIONS)["error_code"]
+        is_missing = rests_on_state(error) or code == ErrorCode.unknown_topic_id
+        if code.retriable and not (is_missing and is_confirmed):
+            code = ErrorCode.leader_not_available
+        return {"name": name, "topic_id": topic_id, "error_code": code}
+
+
+async def _named(call: KafkaCall, name: str, creates: bool) -> Topic:
+    if creates and call.context.raft_group.machine.topics.named(name) is None:
+        creation = service_pb2.CreateTopicRequest(name=name, partitions=call.context.kafka.default_partitions)
+        try:
+            await call.native(Method.CREATE_TOPIC, creation, service_pb2.TopicResponse)
+        except Refusal as refusal:
+            if refusal.refused.reason is not Reason.TOPIC_EXISTS:
+                raise
+        await call.context.brokers.confirm()
+    return call.topic(name)
+
+
+@lru_cache(maxsize=MAX_PARTITIONS // 4)
+def _encoded(
+    kind: Any, name: str, topic_id: bytes, count: int, is_internal: bool, operations: int, view: View
+) -> bytes:
+    """Return one topic of a Metadata response. Its partitions differ only in their numbers."""
+    rest = encode(fields_of(kind)["partitions"].struct, _partition(0, view))[_INDEX.size :]
+    partitions = b"".join([_INDEX.pack(0, number) + rest for number in range(count)])
+    topic = {
+        "name": name,
+        "topic_id": topic_id,
+        "is_internal": is_internal,
+        "topic_authorized_operations": operations,
+    }
+    return encode_around(kind, topic, "partitions", count, partitions)
+
+
+def _partition(number: int, view: View) -> Fields:
+    return {
+        "partition_index": number,
+        "leader_id": view.leader.node_id,
+        "leader_epoch": view.epoch,
+        "replica_nodes": view.replicas,
+        "isr_nodes": view.in_sync,
+    }
+
+
+def _cluster(call: KafkaCall, request: Fields, view: View) -> Fields:
+    with_operations = request.get("include_cluster_authorized_operations")
+    return {
+        "throttle_time": call.throttled_ms,
+        "brokers": [{"broker_id": each.node_id, **each._asdict()} for each in view.brokers],
+        "cluster_id": call.context.brokers.cluster_id,
+        "controller_id": view.leader.node_id,
+        "cluster_authorized_operations": cluster_operations(call.caller)
+        if with_operations
+        else NOT_REQUESTED,
+    }
+
+
+async def describe_cluster(call: KafkaCall, request: Fields) -> Fields:
+    """Describe the brokers."""
+    if request.get("endpoint_type", _BROKERS) != _BROKERS:
+        return {"error_code": ErrorCode.mismatched_endpoint_type, "error_message": "there are only brokers"}
+    await call.context.brokers.confirm()
+    return _cluster(call, request, call.view)
+
+
+async def describe_topic_partitions(call: KafkaCall, request: Fields) -> Fields:
+    """Describe topics, a page of partitions at a time."""
+    is_confirmed = await call.context.brokers.confirm()
+    names = sorted({each["name"] for each in request["topics"]}) or [
+        each.name for each in call.visible_topics()
+    ]
+    cursor = request["cursor"] or {"topic_name": "", "partition_index": 0}
+    room, view = min(max(1, request["response_partition_limit"]), _PARTITIONS_PER_PAGE), call.view
+    topics: list[Fields] = []
+    for name in [each for each in names if each >= cursor["topic_name"]]:
+        first = max(0, cursor["partition_index"]) if name == cursor["topic_name"] else 0
+        if room <= 0:
+            return {"topics": topics, "next_cursor": {"topic_name": name, "partition_index": first}}
+        topic = await _find(call, name, _NO_ID, is_confirmed=is_confirmed, creates=False)
+        if not isinstance(topic, Topic):
+            topics.append(topic)
+            room -= 1
+            continue
+        numbers = range(first, len(topic.partitions))[:room]
+        room -= len(numbers)
+        topics.append(
+            {
+                "name": name,
+                "topic_id": call.context.brokers.topic_id(topic.topic_id),
+                "is_internal": is_audit_topic(topic),
+                "partitions": [_partition(number, view) for number in numbers],
+                "topic_authorized_operations": topic_operations(call.caller, name),
+            }
+        )
+        if numbers and numbers.stop < len(topic.partitions):
+            return {"topics": topics, "next_cursor": {"topic_name": name, "partition_index": numbers.stop}}
+    return {"topics": topics}

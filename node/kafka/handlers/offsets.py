@@ -1,0 +1,200 @@
+"""OffsetCommit, OffsetFetch and OffsetDelete."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.codec.errors import GROUPS, PARTITIONS, ErrorCode, KafkaError, failure
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.handlers.items import Confirmed, by_partition, outcome
+from quorumlog.node.kafka.handlers.membership import coordinating, kafka_group
+from quorumlog.node.machine.group.classic import is_open_to_kafka
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.offsets import MAX_METADATA_BYTES, METADATA_IS_FULL
+from quorumlog.node.raft_group.leadership import rests_on_state
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone, run_together
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
+from quorumlog.node.service.group.requests import offsets_of
+from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.reason import Reason
+
+# The group or its members have changed between the checks here and the command.
+_OVERTAKEN: Final = {
+    **GROUPS,
+    Reason.GROUP_NOT_EMPTY: ErrorCode.unknown_member_id,
+    Reason.UNKNOWN_GROUP: ErrorCode.coordinator_not_available,
+}
+
+
+class _Commit(NamedTuple):
+    offset: service_pb2.GroupOffset
+    deletes: bool  # a negative offset, which Kafka would store and then read as none
+
+
+async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
+    """Replicate the valid offsets of a request in one command."""
+    commits: dict[tuple[int, int], _Commit] = {}
+    confirmed = Confirmed(call)
+
+    async def check(name: str, each: Fields) -> None:
+        number, offset, metadata = (
+            each["partition_index"],
+            each["committed_offset"],
+            each["committed_metadata"] or "",
+        )
+        try:
+            place = call.place(name, number)
+        except Refusal as refusal:
+            if not rests_on_state(refusal):
+                raise KafkaError(failure(refusal, PARTITIONS)["error_code"]) from None
+            await confirmed()
+            place = call.place(name, number)
+        if len(metadata.encode()) > MAX_METADATA_BYTES:
+            raise KafkaError(ErrorCode.offset_metadata_too_large)
+        given = service_pb2.GroupOffset(
+            topic_id=place.topic.topic_id, partition=number, offset=max(0, offset), metadata=metadata
+        )
+        commits[place.key] = _Commit(given, deletes=offset < 0)
+
+    async def admit() -> None:
+        await _committer(call, request)
+
+    async def refuse(name: str, each: Fields) -> Fields:
+        return refused
+
+    if refused := await outcome(admit(), GROUPS):
+        return {"topics": await by_partition(request["topics"], GROUPS, refuse)}
+    topics = await by_partition(request["topics"], GROUPS, check)
+    result = await outcome(_commit(call, request, list(commits.values())), _OVERTAKEN) if commits else {}
+    for topic in topics:
+        topic["partitions"] = [result | each for each in topic["partitions"]]
+    return {"topics": topics}
+
+
+async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
+    """Return the replicated member id and generation of the caller; zeros for one outside the group."""
+    name, generation = request["group_id"], request["generation_id_or_member_epoch"]
+    keeper = await coordinating(call, name)
+    rebalancer, group = keeper.rebalancer(name), call.context.raft_group.machine.groups.named(name)
+    if generation < 0 and not rebalancer.members:
+        return 0, 0
+    member = rebalancer.current(request["member_id"], request.get("group_instance_id") or "", generation)
+    rebalancer.check_commit(member, keeper.now_s())
+    # Its generation may be a later one that never got an assignment: it still has that of the replicated one.
+    for each in group.members.values() if group is not None else ():
+        if each.kafka_id == member.kafka_id and group is not None and group.classic is not None:
+            return each.member_id, group.classic.number
+    raise KafkaError(ErrorCode.rebalance_in_progress)
+
+
+async def _commit(call: KafkaCall, request: Fields, commits: list[_Commit]) -> None:
+    raft_group = call.context.raft_group
+    group = await kafka_group(call, request["group_id"])
+    if not group.is_classic and not group.topics:  # new: its offsets follow Kafka's rules
+        empty = entry_pb2.SyncGroup(group_id=group.group_id, generation=group.classic)
+        await run_alone(raft_group, entry_pb2.Operation(sync_group=empty), PROPOSAL_S)
+    member_id, generation = await _committer(call, request)
+    operations = [
+        entry_pb2.Operation(
+            commit_offsets=entry_pb2.CommitOffsets(
+                group_id=group.group_id,
+                member_id=member_id,
+                generation=generation,
+                deletes=deletes,
+                topics=topics,
+            )
+        )
+        for deletes in (False, True)
+        if (topics := offsets_of(each.offset for each in commits if each.deletes == deletes))
+    ]
+    try:
+        await run_together(raft_group, operations, PROPOSAL_S, call.owner)
+    except Refusal as refusal:
+        if METADATA_IS_FULL in refusal.refused.metadata:
+            raise KafkaError(ErrorCode.offset_metadata_too_large) from None
+        raise
+
+
+async def offset_fetch(call: KafkaCall, request: Fields) -> Fields:
+    """Return committed offsets; -1 only if it is certain that there is none."""
+    confirmed = Confirmed(call)
+    groups = [
+        await outcome(_committed(call, each, confirmed), GROUPS, group_id=each["group_id"])
+        for each in request.get("groups", [request])
+    ]
+    if "groups" in request:
+        return {"groups": groups}
+    if call.version < 2 and "topics" not in groups[0]:  # no error for the whole response yet
+        entry = {"committed_offset": -1, "metadata": "", "error_code": groups[0]["error_code"]}
+        return {"topics": [_entries(each, entry) for each in request["topics"]]}
+    return groups[0]
+
+
+async def _committed(call: KafkaCall, request: Fields, confirmed: Confirmed) -> Fields:
+    await coordinating(call, request["group_id"])
+    await confirmed()
+    machine = call.context.raft_group.machine
+    group = machine.groups.named(request["group_id"])
+    ownerships = group.topics if group is not None else {}
+    asked = request["topics"]
+    if asked is None:
+        asked = [
+            {"name": topic.name, "partition_indexes": numbers}
+            for topic in call.visible_topics()
+            if (kept := ownerships.get(topic.topic_id)) is not None
+            and (numbers := [number for number, stored in enumerate(kept.offsets) if stored])
+        ]
+    topics = []
+    for each in asked:
+        code = ErrorCode.none if call.caller.sees(each["name"]) else ErrorCode.topic_authorization_failed
+        topics.append(_entries(each, {"committed_offset": -1, "metadata": "", "error_code": code}))
+        topic = machine.topics.named(each["name"])
+        if code or topic is None or (ownership := ownerships.get(topic.topic_id)) is None:
+            continue
+        for entry in topics[-1]["partitions"]:
+            number = entry["partition_index"]
+            if 0 <= number < len(ownership) and (offset := ownership.offset(number)) is not None:
+                entry |= {"committed_offset": offset, "metadata": ownership.metadata.get(number, "")}
+    return {"topics": topics}
+
+
+def _entries(asked: Fields, entry: Fields) -> Fields:
+    partitions = [entry | {"partition_index": number} for number in asked["partition_indexes"]]
+    return {"name": asked["name"], "partitions": partitions}
+
+
+async def offset_delete(call: KafkaCall, request: Fields) -> Fields:
+    """Delete a group's offsets in topics that none of its members subscribes to."""
+    return await outcome(_delete(call, request), GROUPS)
+
+
+async def _delete(call: KafkaCall, request: Fields) -> Fields:
+    name = request["group_id"]
+    call.caller.admit()
+    rebalancer = (await coordinating(call, name)).rebalancer(name)
+    await Confirmed(call)()
+    group: Group | None = call.context.raft_group.machine.groups.named(name)
+    if group is None:
+        raise KafkaError(ErrorCode.group_id_not_found)
+    if not is_open_to_kafka(group) or (rebalancer.members and rebalancer.protocol_type != CONSUMER):
+        raise KafkaError(ErrorCode.non_empty_group)
+    metadata = [each for member in rebalancer.members.values() for each in member.protocols.values()]
+    subscribed = set[str]().union(*map(subscribed_topics, metadata))
+    offsets: dict[tuple[int, int], service_pb2.GroupOffset] = {}
+
+    async def check(topic: str, each: Fields) -> None:
+        place = call.place(topic, each["partition_index"])
+        if topic in subscribed:
+            raise KafkaError(ErrorCode.group_subscribed_to_topic)
+        offsets[place.key] = service_pb2.GroupOffset(topic_id=place.topic.topic_id, partition=place.number)
+
+    topics = await by_partition(request["topics"], PARTITIONS, check)
+    if offsets:
+        deletion = entry_pb2.CommitOffsets(
+            group_id=group.group_id, deletes=True, topics=offsets_of(offsets.values())
+        )
+        operation = entry_pb2.Operation(commit_offsets=deletion)
+        await run_alone(call.context.raft_group, operation, PROPOSAL_S, owner=call.owner)
+    return {"topics": topics}

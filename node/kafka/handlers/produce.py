@@ -1,0 +1,243 @@
+"""Produce and InitProducerId.
+
+A Produce request is begun without a task if nothing has to be waited for, and answered by callback. Every
+`acks` waits for a majority's fsync; 0 only drops the response.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeAlias, TypeGuard
+
+from quorumlog.node.kafka import batches
+from quorumlog.node.kafka.brokers import Broker
+from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.codec import writer
+from quorumlog.node.kafka.codec.errors import CLUSTER, PARTITIONS, ErrorCode, KafkaError, failure
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.topic_configs import BATCH_BYTES
+from quorumlog.node.machine.feature_level import KAFKA_LEVEL
+from quorumlog.node.machine.result import Appended
+from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.leadership import not_leader, rests_on_state
+from quorumlog.node.raft_group.proposals import results_of
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.service.appending.append_request import KEY_HASHES_MAX, AppendRequest
+from quorumlog.node.service.appending.produce import MAX_BATCHES
+from quorumlog.node.service.batch_contents import BatchContents
+from quorumlog.node.service.rights import require_changeable
+from quorumlog.node.service.slices import Slices
+from quorumlog.node.service.throttle import WRITING
+from quorumlog.proto import service_pb2
+from quorumlog.proto.batch import BadBatch, ParsedBatch
+from quorumlog.proto.methods import Method
+from quorumlog.raft.base.errors import NotConfirmed
+from quorumlog.raft.base.proposal import Committed
+
+NO_TRANSACTIONS: Final = "quorumlog does not serve Kafka transactions: do not set transactional.id"
+
+_QUICK_BATCHES: Final = 64  # that are checked without yielding to the event loop
+_CHECK_US: Final = 30
+_RESULT: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
+_INT32, _INT64, _PAIR = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">ii")
+
+_Outcome: TypeAlias = AppendRequest | Committed | Exception  # an AppendRequest: it is yet to be proposed
+
+
+class Production:
+    """One Produce request. `respond` is called once: with the response, or whether `acks=0` has succeeded."""
+
+    def __init__(
+        self, call: KafkaCall, request: Fields, respond: Callable[[list[bytes] | bool], None]
+    ) -> None:
+        self._call = call
+        self._raft_group = call.context.raft_group
+        self._request = request
+        self._respond = respond
+        self._given = [
+            (topic["name"], each) for topic in request["topic_data"] for each in topic["partition_data"]
+        ]
+        self._size = sum(len(each["records"]) for _, each in self._given)
+        self._outcomes: list[_Outcome] = []
+        self._left = 0
+
+    def begin_now(self) -> bool:
+        """Check and propose the batches. False: nothing was done, and `begin` has to take the request."""
+        consensus = self._raft_group.consensus
+        if len(self._given) > _QUICK_BATCHES or not consensus.is_leader:
+            return False
+        if not consensus.has_room(self._call.owner, self._size):
+            return False
+        self._outcomes = [self._checked(name, each) for name, each in self._given]
+        if not all(isinstance(each, AppendRequest) and not _needs_records(each) for each in self._outcomes):
+            return False
+        self._propose()
+        return True
+
+    async def begin(self) -> None:
+        """As `begin_now`, after waiting for an election, for room, or for decoded records."""
+        call, slices = self._call, Slices()
+        is_confirmed = not self._raft_group.consensus.is_leader and await call.context.brokers.confirm()
+        self._outcomes = []
+        for name, each in self._given:
+            outcome = self._checked(name, each)
+            if isinstance(outcome, Exception) and rests_on_state(outcome) and not is_confirmed:
+                is_confirmed = await call.context.brokers.confirm()
+                outcome = self._checked(name, each) if is_confirmed else NotConfirmed("no leader is known")
+            if isinstance(outcome, AppendRequest) and _needs_records(outcome):
+                outcome = await self._with_records(outcome, slices)
+            self._outcomes.append(outcome)
+            await slices.spend(_CHECK_US)
+        if self._raft_group.consensus.is_leader:
+            await call.context.services.produce.has_room(call.owner, self._size)
+        self._propose()
+
+    def _checked(self, name: str, given: Fields) -> AppendRequest | Exception:
+        call, consensus = self._call, self._raft_group.consensus
+        try:
+            if self._request["acks"] not in (-1, 0, 1):
+                raise KafkaError(ErrorCode.invalid_required_acks)
+            if self._request["transactional_id"] is not None:
+                raise KafkaError(ErrorCode.transactional_id_authorization_failed, NO_TRANSACTIONS)
+            if len(self._given) > MAX_BATCHES:
+                raise KafkaError(ErrorCode.invalid_request, f"a request has at most {MAX_BATCHES} batches")
+            if not consensus.is_leader:
+                raise not_leader(consensus)
+            topic = call.place(name, given["index"]).topic
+            require_changeable(call.caller, self._raft_group.machine, name)
+            most = min(
+                topic.settings.kafka_batch_bytes or BATCH_BYTES, call.context.config.limits.batch_bytes
+            )
+            header, body = batches.checked(given["records"], most)
+        except Exception as error:  # noqa: BLE001 - each batch has its own outcome
+            return error
+        return AppendRequest(topic, given["index"], header, header.SerializeToString(), body)
+
+    async def _with_records(self, append: AppendRequest, slices: Slices) -> AppendRequest | Exception:
+        header, settings, encryption = append.header, append.topic.settings, self._raft_group.encryption
+        try:
+            parsed = await asyncio.get_running_loop().run_in_executor(
+                self._raft_group.executor, ParsedBatch, header, append.body
+            )
+            keys = parsed.keys(0, header.count) or [None] * header.count
+            if settings.is_compacted and None in keys:
+                raise BadBatch(f"topic {append.topic.name} is compacted: every record needs a key")
+            if settings.max_record_bytes:
+                await BatchContents(parsed, slices).check_record_sizes(settings.max_record_bytes)
+            if settings.key_guards and header.count <= KEY_HASHES_MAX:
+                append.key_id, append.key_hashes = encryption.key_id, encryption.hashes(keys)
+        except Exception as error:  # noqa: BLE001 - as above
+            return error
+        header.last_timestamp_ms = header.first_timestamp_ms + max(parsed.body.timestamp_deltas)
+        append.packed_header = header.SerializeToString()
+        return append
+
+    def _propose(self) -> None:
+        call, service = self._call, self._call.context.services.produce
+        timeout_ms = self._request["timeout"]
+        timeout_s = timeout_ms / 1000 if timeout_ms > 0 else call.context.config.limits.produce_timeout_s
+        call.charge(WRITING, self._size)
+        self._left = len(self._outcomes) + 1
+        for position, append in enumerate(self._outcomes):
+            if not isinstance(append, AppendRequest):
+                self._left -= 1
+                continue
+            try:
+                proposal = service.proposal(append, call.owner)
+                proposal.feature_level = KAFKA_LEVEL
+                self._raft_group.consensus.submit(proposal, timeout_s, partial(self._resolve, position))
+            except Exception as error:  # noqa: BLE001 - as above
+                self._resolve(position, error)
+        self._count_down()
+
+    def _resolve(self, position: int, outcome: Committed | Exception) -> None:
+        self._outcomes[position] = outcome
+        self._count_down()
+
+    def _count_down(self) -> None:
+        self._left -= 1
+        if self._left:
+            return
+        results = [_result(each) for each in self._outcomes]
+        if self._request["acks"] == 0:
+            self._respond(all(isinstance(each, int) for each in results))
+        else:
+            self._respond([self._response(results)])
+
+    def _response(self, results: list[int | Fields]) -> bytes:
+        call, topics = self._call, self._request["topic_data"]
+        version, is_flexible = call.version, call.response_class.__flexible__
+        end = b"\x00" if is_flexible else b""
+        remaining, view = iter(results), None
+        pieces = [writer.length(len(topics), is_flexible)]
+        for topic in topics:
+            known = self._raft_group.machine.topics.named(topic["name"])
+            pieces += (
+                writer.string(topic["name"], is_flexible),
+                writer.length(len(topic["partition_data"]), is_flexible),
+            )
+            for each, result in zip(topic["partition_data"], remaining, strict=False):
+                code, offset, start, message, tags = 0, -1, -1, None, end
+                if isinstance(result, int):
+                    offset = result
+                    start = known.partitions[each["index"]].start_offset if _has(known, each["index"]) else 0
+                else:
+                    code, message = result["error_code"], result["error_message"]
+                    if code == ErrorCode.not_leader_or_follower and version >= 10:
+                        view = view or call.view
+                        tags = writer.tags({0: _PAIR.pack(view.leader.node_id, view.epoch) + end})
+                pieces.append(_RESULT.pack(each["index"], code, offset, -1))
+                if version >= 5:
+                    pieces.append(_INT64.pack(start))
+                if version >= 8:
+                    pieces += writer.length(0, is_flexible), writer.string(message, is_flexible), tags
+            pieces.append(end)
+        pieces += _INT32.pack(call.throttled_ms), end if view is None else endpoint_tags(view.leader)
+        return b"".join(pieces)
+
+
+def endpoint_tags(leader: Broker) -> bytes:
+    """Return the tagged field that gives the address of a leader hint (KIP-951)."""
+    endpoint = _INT32.pack(leader.node_id) + writer.string(leader.host, True) + _INT32.pack(leader.port)
+    return writer.tags({0: writer.length(1, True) + endpoint + writer.string(leader.rack, True) + b"\x00"})
+
+
+def _has(topic: Topic | None, partition: int) -> TypeGuard[Topic]:
+    return topic is not None and partition < len(topic.partitions)
+
+
+def _needs_records(append: AppendRequest) -> bool:
+    """Some clients leave the largest timestamp out; lookups by time need it."""
+    settings, header = append.topic.settings, append.header
+    lacks_time = header.last_timestamp_ms < header.first_timestamp_ms
+    return bool(settings.is_compacted or settings.key_guards or settings.max_record_bytes or lacks_time)
+
+
+def _result(outcome: _Outcome) -> int | Fields:
+    """Return the base offset, or the error."""
+    if isinstance(outcome, Committed):
+        try:
+            (appended,) = results_of(outcome.result)
+        except Refusal as refusal:
+            return failure(refusal, PARTITIONS)
+        assert isinstance(appended, Appended), f"the result of an append is not {appended!r}"
+        return appended.base_offset
+    assert isinstance(outcome, Exception), "every batch has its outcome"
+    return failure(outcome, PARTITIONS)
+
+
+async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:
+    """Give a new producer id. As in Kafka, a producer that names its present one gets another."""
+    refused = {"producer_id": -1, "producer_epoch": -1}
+    if request["transactional_id"] is not None:
+        return refused | {"error_code": ErrorCode.transactional_id_authorization_failed}
+    try:
+        opening = service_pb2.OpenProducerRequest(kafka=True)
+        opened = await call.native(Method.OPEN_PRODUCER, opening, service_pb2.OpenProducerResponse)
+    except Exception as error:  # noqa: BLE001 - the table knows it
+        code = failure(error, CLUSTER)["error_code"]
+        return refused | {"error_code": ErrorCode.coordinator_load_in_progress if code.retriable else code}
+    return {"producer_id": opened.producer_id, "producer_epoch": opened.epoch}

@@ -1,0 +1,151 @@
+"""CreateTopics, DeleteTopics, CreatePartitions and DeleteRecords. The topic service does the work."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Final
+
+from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.codec.errors import ADMIN, PARTITIONS, ErrorCode, KafkaError
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.handlers.configs import config_entries, given_configs
+from quorumlog.node.kafka.handlers.items import Confirmed, by_partition, outcome
+from quorumlog.node.kafka.topic_configs import changes_for
+from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.service.topics import check_creation
+from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
+
+_DEFAULT: Final = -1  # partitions or replication factor
+_END: Final = -1  # an offset in DeleteRecords
+
+pb = service_pb2
+
+
+async def create_topics(call: KafkaCall, request: Fields) -> Fields:
+    """Create topics. Every voter has every partition, whatever replicas a request asks for."""
+    repeated, confirmed = _repeated(request["topics"]), Confirmed(call)
+
+    async def create(topic: Fields) -> Fields:
+        name, configs = topic["name"], given_configs(topic["configs"])
+        call.caller.require(name)
+        _check_once(name, repeated)
+        creation = pb.CreateTopicRequest(
+            name=name, partitions=_partitions(call, topic), settings=changes_for(configs)
+        )
+        entry = {
+            "num_partitions": creation.partitions,
+            "replication_factor": len(call.view.replicas),
+            "configs": config_entries(configs),
+        }
+        if request["validate_only"]:
+            await confirmed()
+            check_creation(creation)
+            if refused := call.context.raft_group.machine.topics.check_creation(0, name, creation.partitions):
+                raise Refusal.of(refused)
+            return entry
+        created = await call.native(Method.CREATE_TOPIC, creation, pb.TopicResponse)
+        return entry | {"topic_id": call.context.brokers.topic_id(created.topic.topic_id)}
+
+    topics = {each["name"]: each for each in request["topics"]}
+    return {"topics": [await outcome(create(each), ADMIN, name=name) for name, each in topics.items()]}
+
+
+def _partitions(call: KafkaCall, topic: Fields) -> int:
+    count, factor, assignments = topic["num_partitions"], topic["replication_factor"], topic["assignments"]
+    if assignments:
+        if (count, factor) != (_DEFAULT, _DEFAULT):
+            raise KafkaError(
+                ErrorCode.invalid_request, "give either assignments, or partitions and a replication factor"
+            )
+        count = len(assignments)
+        if {each["partition_index"] for each in assignments} != set(range(count)):
+            raise KafkaError(ErrorCode.invalid_replica_assignment, f"expected partitions 0 to {count - 1}")
+    elif factor < 1 and factor != _DEFAULT:
+        raise KafkaError(ErrorCode.invalid_replication_factor, f"expected -1, or 1 or more, got {factor}")
+    elif count == _DEFAULT:
+        count = call.context.kafka.default_partitions
+    _check_count(count, 1)
+    return int(count)
+
+
+def _check_count(count: int, least: int) -> None:
+    if not least <= count <= MAX_PARTITIONS_PER_TOPIC:
+        problem = f"partitions: expected {least} to {MAX_PARTITIONS_PER_TOPIC}, got {count}"
+        raise KafkaError(ErrorCode.invalid_partitions, problem)
+
+
+def _repeated(topics: Iterable[Fields]) -> set[str]:
+    return {name for name, count in Counter(each["name"] for each in topics).items() if count > 1}
+
+
+def _check_once(name: str, repeated: set[str]) -> None:
+    if name in repeated:
+        raise KafkaError(ErrorCode.invalid_request, "the request names this topic more than once")
+
+
+async def delete_topics(call: KafkaCall, request: Fields) -> Fields:
+    """Delete topics, by name or by id."""
+    confirmed, brokers = Confirmed(call), call.context.brokers
+
+    async def delete(name: str | None, topic_id: bytes | None) -> Fields:
+        await confirmed()
+        if name is None:
+            if (found := brokers.topic_with_id(topic_id or b"")) is None:
+                raise KafkaError(ErrorCode.unknown_topic_id)
+            name = found.name
+        deletion = pb.DeleteTopicRequest(name=call.topic(name).name)
+        deleted = await call.native(Method.DELETE_TOPIC, deletion, pb.TopicResponse)
+        return {"name": name, "topic_id": brokers.topic_id(deleted.topic.topic_id)}
+
+    asked = [(each["name"], each["topic_id"]) for each in request.get("topics", ())]
+    asked += [(name, None) for name in request.get("topic_names", ())]
+    return {
+        "responses": [
+            await outcome(delete(name, topic_id), ADMIN, name=name, topic_id=topic_id)
+            for name, topic_id in dict.fromkeys(asked)
+        ]
+    }
+
+
+async def create_partitions(call: KafkaCall, request: Fields) -> Fields:
+    """Add partitions: as in Kafka also to a compacted topic, but not to one with key guards."""
+    repeated, confirmed = _repeated(request["topics"]), Confirmed(call)
+
+    async def grow(given: Fields) -> None:
+        await confirmed()
+        topic, count = call.topic(given["name"]), given["count"]
+        _check_once(topic.name, repeated)
+        _check_count(count, len(topic.partitions) + 1)
+        if given["assignments"] and len(given["assignments"]) != count - len(topic.partitions):
+            raise KafkaError(
+                ErrorCode.invalid_replica_assignment, "expected one assignment for each new partition"
+            )
+        if not request["validate_only"]:
+            growth = pb.AddPartitionsRequest(
+                name=topic.name, partitions=count, force=not topic.settings.key_guards
+            )
+            await call.native(Method.ADD_PARTITIONS, growth, pb.TopicResponse)
+
+    topics = {each["name"]: each for each in request["topics"]}
+    return {"results": [await outcome(grow(each), ADMIN, name=name) for name, each in topics.items()]}
+
+
+async def delete_records(call: KafkaCall, request: Fields) -> Fields:
+    """Move the starts of partitions."""
+    confirmed = Confirmed(call)
+
+    async def trim(name: str, given: Fields) -> Fields:
+        await confirmed()
+        place = call.place(name, given["partition_index"])
+        offset = place.partition.next_offset if given["offset"] == _END else given["offset"]
+        if not 0 <= offset <= place.partition.next_offset:
+            raise KafkaError(ErrorCode.offset_out_of_range)
+        trimming = pb.TrimTopicRequest(name=name)
+        trimming.starts.add(partition=place.number, offset=offset)
+        trimmed = await call.native(Method.TRIM_TOPIC, trimming, pb.TopicResponse)
+        return {"low_watermark": trimmed.topic.partitions[place.number].start_offset}
+
+    return {"topics": await by_partition(request["topics"], PARTITIONS, trim, low_watermark=-1)}

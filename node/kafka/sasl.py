@@ -1,0 +1,80 @@
+"""Sasl: the sign-in of one connection, with PLAIN or SCRAM (RFC 5802, without channel binding)."""
+
+from __future__ import annotations
+
+import base64
+import re
+import secrets
+from typing import Final
+
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.security.access import Certified
+from quorumlog.node.security.logins import Challenge, Logins
+from quorumlog.proto.login import scram
+from quorumlog.proto.login.authorization import basic
+from quorumlog.proto.reason import Reason
+
+PLAIN: Final = "PLAIN"
+
+_CLIENT_FIRST: Final = re.compile(r"([ny],(?:a=([^,]*))?,)(n=([^,]+),r=([^,]+)(?:,.*)?)", re.DOTALL)
+_CLIENT_FINAL: Final = re.compile(r"(c=([^,]*),r=([^,]+)(?:,.*)?),p=([A-Za-z0-9+/=]+)", re.DOTALL)
+
+
+class Sasl:
+    """A connection has one attempt."""
+
+    def __init__(self, logins: Logins | None, peer: str) -> None:
+        """`logins`: None if this node takes no passwords."""
+        self.mechanisms = [] if logins is None else [PLAIN, *scram.HASHES]
+        self.mechanism = ""  # from the handshake
+        self.user: Certified | None = None
+        self.has_failed = False
+        self._logins = logins
+        self._peer = peer
+        self._challenge: Challenge | None = None
+        self._header = self._nonce = self._transcript = ""
+
+    async def step(self, message: bytes) -> bytes:
+        """Take the client's next message and return the server's. Raises Refusal."""
+        logins = self._logins
+        assert logins is not None, "the handshake has found a mechanism"
+        try:
+            if self.mechanism == PLAIN:
+                return await self._plain(logins, message.decode())
+            if self._challenge is None:
+                return self._first(logins, message.decode()).encode()
+            return self._final(logins, self._challenge, message.decode()).encode()
+        except ValueError:
+            raise Refusal(Reason.UNAUTHENTICATED, f"not a valid {self.mechanism} message") from None
+
+    async def _plain(self, logins: Logins, message: str) -> bytes:
+        acting_as, user, password = message.split("\0")
+        if acting_as not in ("", user) or ":" in user:
+            raise ValueError("another user")
+        self.user = await logins.sign_in(basic(user, password), self._peer)
+        return b""
+
+    def _first(self, logins: Logins, message: str) -> str:
+        match = _CLIENT_FIRST.fullmatch(message)
+        if match is None or match[2] not in (None, "", match[4]):
+            raise ValueError("no client-first message")
+        name = match[4].replace("=2C", ",").replace("=3D", "=")
+        self._challenge = logins.challenge(name, self.mechanism, self._peer)
+        self._header, self._nonce = match[1], match[5] + secrets.token_urlsafe(24)
+        verifier = self._challenge.verifier
+        response = f"r={self._nonce},s={base64.b64encode(verifier.salt).decode()},i={verifier.iterations}"
+        self._transcript = f"{match[3]},{response}"
+        return response
+
+    def _final(self, logins: Logins, challenge: Challenge, message: str) -> str:
+        match = _CLIENT_FINAL.fullmatch(message)
+        # librdkafka before 2.6.1 repeats its own nonce in front.
+        if (
+            match is None
+            or not match[3].endswith(self._nonce)
+            or base64.b64decode(match[2]).decode() != self._header
+        ):
+            raise ValueError("no client-final message")
+        transcript = f"{self._transcript},{match[1]}".encode()
+        self.user = logins.check_proof(challenge, transcript, base64.b64decode(match[4]), self._peer)
+        return f"v={base64.b64encode(scram.server_signature(challenge.verifier, transcript)).decode()}"

@@ -1,0 +1,172 @@
+"""Kafka's topic configs, and the topic settings that they stand for.
+
+A topic keeps the configs that Kafka clients have set, as they wrote them, and echoes them. Those with an
+effect also become settings; if a native client changes such a setting later, the setting is shown.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
+from quorumlog.node.machine.topics import KAFKA_CONFIGS_BYTES, UNLIMITED, TopicSettings
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.protocol import BATCH_BYTES_MAX
+
+BATCH_BYTES: Final = 1_048_588  # Kafka's default for max.message.bytes
+POLICY: Final = "cleanup.policy"
+
+# Kafka's numbers for the types of configs.
+BOOLEAN, STRING, INT, LONG, DOUBLE, LIST = 1, 2, 3, 5, 6, 7
+_LONG_MAX: Final = 2**63 - 1
+_FOR_EVER: Final = 2**53  # and above: clients write the largest long for "no limit"
+
+
+class Config(NamedTuple):
+    """One name. `setting`: the field of TopicSettings; empty: it has no effect."""
+
+    kind: int
+    default: str
+    setting: str = ""
+    least: int = 0
+    most: int = _LONG_MAX
+    choices: tuple[str, ...] = ()
+
+
+CONFIGS: Final = {
+    POLICY: Config(LIST, "delete", "cleanup", choices=("compact", "delete")),
+    "retention.ms": Config(LONG, "-1", "retention_ms", least=-1),
+    "retention.bytes": Config(LONG, "-1", "retention_bytes", least=-_LONG_MAX),
+    "min.compaction.lag.ms": Config(LONG, "0", "min_compaction_lag_ms"),
+    "max.compaction.lag.ms": Config(
+        LONG, str(UNLIMITED.max_compaction_lag_ms), "max_compaction_lag_ms", least=1
+    ),
+    "delete.retention.ms": Config(LONG, str(UNLIMITED.delete_retention_ms), "delete_retention_ms"),
+    "max.message.bytes": Config(INT, str(BATCH_BYTES), "kafka_batch_bytes", least=1, most=BATCH_BYTES_MAX),
+    "message.timestamp.type": Config(STRING, "CreateTime", choices=("CreateTime",)),
+    "compression.type": Config(
+        STRING, "producer", choices=("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd")
+    ),
+    "compression.gzip.level": Config(INT, "-1", least=-1),
+    "compression.lz4.level": Config(INT, "9"),
+    "compression.zstd.level": Config(INT, "3", least=-131_072),
+    "file.delete.delay.ms": Config(LONG, "60000"),
+    "flush.messages": Config(LONG, str(_LONG_MAX)),
+    "flush.ms": Config(LONG, str(_LONG_MAX)),
+    "follower.replication.throttled.replicas": Config(LIST, ""),
+    "index.interval.bytes": Config(INT, "4096"),
+    "leader.replication.throttled.replicas": Config(LIST, ""),
+    "local.retention.bytes": Config(LONG, "-2", least=-2),
+    "local.retention.ms": Config(LONG, "-2", least=-2),
+    "message.downconversion.enable": Config(BOOLEAN, "true"),
+    "message.format.version": Config(STRING, "3.0-IV1"),
+    "message.timestamp.after.max.ms": Config(LONG, str(_LONG_MAX)),
+    "message.timestamp.before.max.ms": Config(LONG, str(_LONG_MAX)),
+    "message.timestamp.difference.max.ms": Config(LONG, str(_LONG_MAX)),
+    "min.cleanable.dirty.ratio": Config(DOUBLE, "0.5"),
+    "min.insync.replicas": Config(INT, "1", least=1),
+    "preallocate": Config(BOOLEAN, "false"),
+    "remote.storage.enable": Config(BOOLEAN, "false"),
+    "segment.bytes": Config(INT, "1073741824"),
+    "segment.index.bytes": Config(INT, "10485760"),
+    "segment.jitter.ms": Config(LONG, "0"),
+    "segment.ms": Config(LONG, "604800000", least=1),
+    "unclean.leader.election.enable": Config(BOOLEAN, "false"),
+}
+_RETENTION: Final = ("retention.ms", "retention.bytes")
+_ZEROS: Final = {"max.compaction.lag.ms": str(_LONG_MAX), "delete.retention.ms": "0"}  # for a setting of 0
+
+
+def configs_of(settings: TopicSettings) -> dict[str, str]:
+    """Return the configs that are set for a topic; the others have their defaults."""
+    configs = _stored(settings.kafka_configs)
+    policy = items(configs.get(POLICY, "delete"))
+    has_limit = settings.retention_ms or settings.retention_bytes
+    if settings.is_compacted != ("compact" in policy) or (has_limit and "delete" not in policy):
+        compacts = "compact,delete" if has_limit else "compact"
+        configs[POLICY] = compacts if settings.is_compacted else "delete"
+    wanted = _effects(configs)
+    for name, config in CONFIGS.items():
+        value = getattr(settings, config.setting) if config.setting and name != POLICY else None
+        if value is not None and value != wanted[config.setting]:
+            configs[name] = str(value) if value else _ZEROS.get(name, config.default)
+    return configs
+
+
+def changes_for(configs: Mapping[str, str], present: TopicSettings = UNLIMITED) -> entry_pb2.TopicSettings:
+    """Return the change after which a topic has exactly these configs. Raises KafkaError."""
+    for name, text in configs.items():
+        _check(name, text)
+    stored = json.dumps(dict(configs), sort_keys=True, separators=(",", ":")) if configs else ""
+    if len(stored) > KAFKA_CONFIGS_BYTES:
+        raise KafkaError(
+            ErrorCode.invalid_config, f"a topic's configs take at most {KAFKA_CONFIGS_BYTES} bytes"
+        )
+    wanted = {**_effects(configs), "kafka_configs": stored}
+    return entry_pb2.TopicSettings(
+        **{name: each for name, each in wanted.items() if each != getattr(present, name)}
+    )
+
+
+def config_named(name: str) -> Config:
+    """Return the description of a config. Raises KafkaError."""
+    if name not in CONFIGS:
+        raise KafkaError(ErrorCode.invalid_config, f"Unknown topic config name: {name[:100]}")
+    return CONFIGS[name]
+
+
+def items(text: str) -> list[str]:
+    """Return the items of a list."""
+    return [each.strip() for each in text.split(",") if each.strip()]
+
+
+def _stored(text: str) -> dict[str, str]:
+    """A native client can write anything into the setting."""
+    with suppress(ValueError, AttributeError, TypeError, RecursionError, KafkaError):
+        configs: dict[str, str] = json.loads(text or "{}")
+        for name, value in configs.items():
+            _check(name, value + "")
+        return configs
+    return {}
+
+
+def _effects(configs: Mapping[str, str]) -> dict[str, Any]:
+    """Return the settings for valid configs, by name."""
+    policy = items(configs.get(POLICY, "delete"))
+    effects: dict[str, Any] = {
+        "cleanup": entry_pb2.CLEANUP_COMPACT if "compact" in policy else entry_pb2.CLEANUP_DELETE
+    }
+    for name, config in CONFIGS.items():
+        if name == POLICY or not config.setting:
+            continue
+        number = int(configs.get(name, config.default))
+        if (
+            name in _RETENTION
+        ):  # without "delete" they have no effect in Kafka, and here they would cut the topic
+            number = max(number, 1) if 0 <= number < _FOR_EVER and "delete" in policy else 0
+        elif number >= _FOR_EVER:
+            number = 0 if name == "max.compaction.lag.ms" else _FOR_EVER
+        effects[config.setting] = 0 if (name, number) == ("max.message.bytes", BATCH_BYTES) else number
+    return effects
+
+
+def _check(name: str, text: str) -> None:
+    config = config_named(name)
+    if config.choices:
+        given = items(text) if config.kind == LIST else [text]
+        is_valid, expected = set(given) <= set(config.choices), " or ".join(config.choices)
+    elif config.kind == BOOLEAN:
+        is_valid, expected = text.strip().lower() in ("true", "false"), "true or false"
+    elif config.kind in (INT, LONG, DOUBLE):
+        is_valid, expected = False, f"a number from {config.least} to {config.most}"
+        with suppress(ValueError):
+            is_valid = config.least <= (float(text) if config.kind == DOUBLE else int(text)) <= config.most
+    else:
+        return
+    if not is_valid:
+        raise KafkaError(
+            ErrorCode.invalid_config, f"Invalid value {text[:100]!r} for {name}: expected {expected}"
+        )

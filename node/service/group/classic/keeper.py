@@ -1,0 +1,192 @@
+"""ClassicKeeper: runs the rebalancers while this node leads, and replicates what they decide."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.memberships import MAX_ALL_JOINS, MAX_MEMBERS
+from quorumlog.node.machine.topics import Topics
+from quorumlog.node.raft_group.leadership import not_leader
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.signal import Signal
+from quorumlog.node.service.group.classic.rebalance import GroupError, Rebalancer
+from quorumlog.node.service.group.classic.subscriptions import (
+    CONSUMER,
+    assigned_partitions,
+    subscribed_topics,
+)
+from quorumlog.node.service.group.coordinator import LeaseClock
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.protocol import MIB
+from quorumlog.raft.base.errors import RaftError
+
+logger = logging.getLogger(__name__)
+
+GROUP_BYTES_MAX: Final = 4 * MIB  # of metadata and assignments: a generation is one entry
+_TICK_S: Final = 0.05
+_RETRY_S: Final = 0.5
+
+
+class ClassicKeeper:
+    """See the module. It runs without the Kafka listener too, so that members expire."""
+
+    def __init__(self, raft_group: RaftGroup) -> None:
+        self._raft_group = raft_group
+        self._machine = raft_group.machine
+        self._clock: LeaseClock | None = None  # while this node coordinates
+        self._rebalancers: dict[str, Rebalancer] = {}  # by group name; idle ones are dropped
+        self._writers: dict[str, asyncio.Task[None]] = {}
+        self._usage: dict[str, tuple[int, int]] = {}  # members and bytes of each, as of its last change
+        self._awake = Signal()
+        raft_group.consensus.on_taken_over.append(self._awake.fire)
+
+    @property
+    def is_ready(self) -> bool:
+        """True while this node coordinates."""
+        return self._clock is not None
+
+    def now_s(self) -> float:
+        """Return the time for a Rebalancer. Raises NotLeader."""
+        if self._clock is None:
+            raise not_leader(self._raft_group.consensus)
+        return self._clock()
+
+    def rebalancer(self, name: str) -> Rebalancer:
+        """Return the rebalancer of a group; after changing it, call `changed` at once. Raises NotLeader."""
+        now_s, found = self.now_s(), self._rebalancers.get(name)
+        if found is not None:
+            return found
+        group = self._machine.groups.named(name)
+        return Rebalancer() if group is None else Rebalancer.of(group, now_s)
+
+    def check_room(self, name: str, members: int, size: int) -> None:
+        """Raise GroupError unless a group may get so many members and bytes more."""
+        all_members, all_bytes = map(sum, zip((members, size), *self._usage.values(), strict=True))
+        own_bytes = self._usage.get(name, (0, 0))[1] + size
+        if all_members > MAX_MEMBERS or all_bytes > MAX_ALL_JOINS or own_bytes > GROUP_BYTES_MAX:
+            raise GroupError("group_max_size_reached")
+
+    def members_of(self, identity: str) -> int:
+        """Return how many members a client has in all groups, those that are still joining included."""
+        groups = [group for group in self._machine.groups if not group.is_classic]
+        names = [member.identity for group in groups for member in group.members.values()]
+        names += [member.identity for each in self._rebalancers.values() for member in each.members.values()]
+        return names.count(identity)
+
+    def changed(self, name: str, rebalancer: Rebalancer) -> None:
+        """Keep a rebalancer, and replicate what has changed in it."""
+        self._rebalancers[name] = rebalancer
+        self._usage[name] = len(rebalancer.members), sum(each.size for each in rebalancer.members.values())
+        if name not in self._writers:
+            self._writers[name] = asyncio.create_task(self._write(name, rebalancer))
+        self._awake.fire()
+
+    async def replicated(self, name: str) -> None:
+        """Return when the changes of a group are replicated. Raises NotLeader, GroupError."""
+        if (writer := self._writers.get(name)) is not None:
+            _, pending = await asyncio.wait([writer], timeout=PROPOSAL_S)
+            if pending or writer.cancelled():
+                raise GroupError("coordinator_not_available")
+
+    async def lead(self) -> None:
+        """See Duty."""
+        while not self._raft_group.consensus.is_leader:  # then the state has all that earlier leaders did
+            await self._awake.wait(self._awake.count)
+        clock = self._clock = LeaseClock(asyncio.get_running_loop().time)
+        for group in self._machine.groups:
+            if group.is_classic and group.members:
+                self.changed(group.name, Rebalancer.of(group, clock()))
+        while True:
+            if self._rebalancers:
+                await asyncio.sleep(_TICK_S)
+            else:
+                await self._awake.wait(self._awake.count)
+            now_s = clock()
+            for name, rebalancer in [each for each in self._rebalancers.items() if each[1].next_s <= now_s]:
+                before = len(rebalancer.members)
+                rebalancer.tick(now_s)
+                if len(rebalancer.members) < before or rebalancer.is_idle:
+                    self.changed(name, rebalancer)
+
+    def resign(self) -> None:
+        """See Duty."""
+        self._clock = None
+        for writer in self._writers.values():
+            writer.cancel()
+        for rebalancer in self._rebalancers.values():
+            rebalancer.fail_all("not_coordinator", 0.0)
+        self._rebalancers, self._writers, self._usage = {}, {}, {}
+
+    async def _write(self, name: str, rebalancer: Rebalancer) -> None:
+        """Replicate one change after the other, until the group's state agrees with its rebalancer."""
+        while True:
+            group, change = self._machine.groups.named(name), rebalancer.unsaved
+            if group is None and change:  # deleted during its first rebalance: the next join creates it
+                rebalancer.not_saved(change, "rebalance_in_progress", self.now_s())
+            if group is None or (operation := _operation(group, rebalancer, self._machine.topics)) is None:
+                break
+            try:
+                await run_alone(self._raft_group, operation, PROPOSAL_S)
+            except (Refusal, RaftError) as error:
+                logger.info("group %s: %s", name, error)
+                if change:
+                    rebalancer.not_saved(change, "coordinator_not_available", self.now_s())
+                await asyncio.sleep(_RETRY_S)
+            else:
+                if change:
+                    rebalancer.saved(change, self.now_s())
+        del self._writers[name]
+        if rebalancer.is_idle:
+            del self._rebalancers[name], self._usage[name]
+
+
+def _operation(group: Group, rebalancer: Rebalancer, topics: Topics) -> entry_pb2.Operation | None:
+    if rebalancer.unsaved:
+        return entry_pb2.Operation(sync_group=_sync(group, rebalancer, topics))
+    gone = [each.member_id for each in group.members.values() if each.kafka_id not in rebalancer.members]
+    if not gone or not group.is_classic:
+        return None
+    reason = "it has left, or its session has expired"
+    leaving = entry_pb2.LeaveGroup(group_id=group.group_id, member_ids=gone, reason=reason)
+    return entry_pb2.Operation(leave_group=leaving)
+
+
+def _sync(group: Group, rebalancer: Rebalancer, topics: Topics) -> entry_pb2.SyncGroup:
+    generation = entry_pb2.Generation(
+        number=rebalancer.generation,
+        protocol_type=rebalancer.protocol_type,
+        protocol=rebalancer.protocol,
+        leader=rebalancer.leader,
+        size=len(rebalancer.members),
+    )
+    sync = entry_pb2.SyncGroup(group_id=group.group_id, generation=generation)
+    owners: dict[int, entry_pb2.TopicMoves] = {}
+    is_consumer = rebalancer.protocol_type == CONSUMER
+    for position, each in enumerate(rebalancer.members.values(), 1):
+        metadata = each.protocols[rebalancer.protocol]
+        sync.members.add(
+            kafka_id=each.kafka_id,
+            instance_id=each.instance_id,
+            client_id=each.client_id,
+            identity=each.identity,
+            host=each.host,
+            topics=[name for name in subscribed_topics(metadata) if topics.named(name)]
+            if is_consumer
+            else (),
+            lease_ms=each.session_ms,
+            rebalance_ms=each.rebalance_ms,
+            metadata=metadata,
+            assignment=each.assignment,
+        )
+        for name, partitions in assigned_partitions(each.assignment).items() if is_consumer else ():
+            if (topic := topics.named(name)) is not None:
+                moves = owners.setdefault(topic.topic_id, entry_pb2.TopicMoves(topic_id=topic.topic_id))
+                moves.partitions.extend(partitions)
+                moves.members.extend([position] * len(partitions))
+    sync.owners.extend(owners.values())
+    return sync

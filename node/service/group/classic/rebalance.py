@@ -1,0 +1,369 @@
+"""Rebalancer: Kafka's classic group protocol for one group. No I/O; the time is an argument.
+
+    EMPTY --join--> PREPARING --all have joined, or timeout--> COMPLETING --assignment replicated--> STABLE
+                        ^------------- a member joins, leaves, expires or changes its metadata -----------'
+
+JoinGroup and SyncGroup wait, so their outcomes go to callbacks. Each callback is called once.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final, NamedTuple, TypeAlias
+
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.memberships import MAX_MEMBERS_PER_GROUP
+from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
+
+# The first rebalance waits this long for each further member, so that members that start together need one.
+GATHER_S: Final = 0.3
+_GATHER_S_MAX: Final = 3.0
+
+
+class State(StrEnum):
+    """The values are Kafka's names."""
+
+    EMPTY = "Empty"
+    PREPARING = "PreparingRebalance"
+    COMPLETING = "CompletingRebalance"
+    STABLE = "Stable"
+
+
+class GroupError(Exception):
+    """A refusal in the group protocol. `code` is the name of Kafka's error code, in lower case."""
+
+    def __init__(self, code: str) -> None:
+        super().__init__(code)
+        self.code = code
+
+
+class Joined(NamedTuple):
+    """The outcome of a join. Only the leader gets `members`: id, instance id and metadata of each."""
+
+    generation: int
+    protocol: str
+    leader: str
+    members: list[tuple[str, str, bytes]]
+    keeps_assignment: bool = False  # a static member has come back: nothing is to be assigned
+
+
+OnJoin: TypeAlias = Callable[[Joined | GroupError], None]
+OnSync: TypeAlias = Callable[[bytes | GroupError], None]
+
+
+@dataclass(slots=True)
+class Participant:
+    """A member, as the leader knows it."""
+
+    kafka_id: str
+    instance_id: str
+    client_id: str
+    host: str
+    identity: str
+    session_ms: int
+    rebalance_ms: int
+    protocols: dict[str, bytes]  # name -> metadata, the preferred one first
+    assignment: bytes = b""
+    expires_s: float = math.inf
+    on_join: OnJoin | None = None
+    on_sync: OnSync | None = None
+
+    @property
+    def size(self) -> int:
+        """The bytes that it holds."""
+        texts = self.kafka_id, self.instance_id, self.client_id, *self.protocols
+        return sum(map(len, texts)) + sum(map(len, self.protocols.values())) + len(self.assignment)
+
+    def fail(self, code: str) -> None:
+        """End its waiting requests with an error."""
+        callbacks, self.on_join, self.on_sync = (self.on_join, self.on_sync), None, None
+        for callback in filter(None, callbacks):
+            callback(GroupError(code))
+
+
+@dataclass(slots=True)
+class Rebalancer:
+    """See the module.
+
+    - A member gets an assignment only after `saved` was called for it.
+    - A member whose request waits does not expire.
+    - `next_s` is never later than the next timeout.
+    """
+
+    state: State = State.EMPTY
+    generation: int = 0
+    protocol_type: str = ""
+    protocol: str = ""
+    leader: str = ""
+    members: dict[str, Participant] = field(default_factory=dict)
+    unsaved: int = 0  # counts changes that wait for replication; 0: there is none
+    next_s: float = math.inf
+    _changes: int = 0
+    _offered: dict[str, float] = field(default_factory=dict)  # ids for new members, until they expire
+    _deadline_s: float = math.inf  # of PREPARING and COMPLETING
+    _gathers_until_s: float = 0.0
+    _first_join_s: float = -math.inf  # of a group that was empty
+
+    @classmethod
+    def of(cls, group: Group, now_s: float) -> Rebalancer:
+        """Continue a replicated group. Every member has its whole session timeout."""
+        if (last := group.classic) is None:
+            return cls()
+        made = cls(State.EMPTY, last.number, last.protocol_type, last.protocol, last.leader)
+        for each in group.members.values() if group.is_classic else ():
+            member = made.members[each.kafka_id] = Participant(
+                *(each.kafka_id, each.instance_id, each.client_id, each.host, each.identity),
+                *(each.lease_ms, each.rebalance_ms, {last.protocol: each.metadata}, each.assignment),
+            )
+            made._heard(member, now_s)
+        if made.members:
+            made.state = State.STABLE
+            if len(made.members) < last.size:
+                made._prepare(now_s)
+        return made
+
+    @property
+    def is_idle(self) -> bool:
+        """True if the replicated group says all that there is to know."""
+        return not self.members and not self._offered
+
+    def has_instance(self, instance_id: str) -> bool:
+        """Say whether a static member has this instance id."""
+        return self._instance(instance_id) is not None
+
+    # Requests. They raise GroupError.
+
+    def offer(self, member: Participant, protocol_type: str, now_s: float) -> None:
+        """Reserve the id of a new member, which joins with it next (KIP-394)."""
+        self._check_protocols(member, protocol_type, None)
+        if len(self._offered) >= MAX_MEMBERS_PER_GROUP:
+            del self._offered[next(iter(self._offered))]
+        self._offered[member.kafka_id] = self._by(now_s + member.session_ms / 1000)
+
+    def join(self, member: Participant, protocol_type: str, now_s: float, *, is_new: bool) -> None:
+        """Take a JoinGroup; its outcome goes to `member.on_join`. `is_new`: the request had no member id."""
+        if is_new:
+            before = self._instance(member.instance_id)
+        elif member.kafka_id in self._offered and not member.instance_id:
+            before = None
+        else:
+            before = self.member(member.kafka_id, member.instance_id)
+        self._check_protocols(member, protocol_type, before)
+        if before is None and len(self.members) >= MAX_MEMBERS_PER_GROUP:
+            raise GroupError("group_max_size_reached")
+        self._offered.pop(member.kafka_id, None)
+        is_same_type, self.protocol_type = protocol_type == self.protocol_type, protocol_type
+        if before is not None:
+            before.fail("fenced_instance_id" if is_new else "rebalance_in_progress")
+            member.assignment = before.assignment
+            if is_new:
+                del self.members[before.kafka_id]
+                self.leader = member.kafka_id if self.leader == before.kafka_id else self.leader
+        self.members[member.kafka_id] = member
+        if before is None or not is_same_type:
+            self._add(now_s)
+        elif is_new and self.state is State.STABLE and self._keeps_subscription(before, member):
+            self._change()
+        elif not is_new and self._may_skip_rebalance(before, member):
+            self._answer_join(member, now_s)
+        else:
+            self._prepare(now_s)
+        self._complete_if_joined(now_s)
+
+    def sync(
+        self, member: Participant, assignments: Mapping[str, bytes], on_sync: OnSync, now_s: float
+    ) -> None:
+        """Take a SyncGroup of a member that `current` has returned."""
+        if self.state is State.PREPARING:
+            raise GroupError("rebalance_in_progress")
+        self._heard(member, now_s)
+        if self.state is State.STABLE:
+            on_sync(member.assignment)
+            return
+        member.fail("rebalance_in_progress")
+        member.on_sync = on_sync
+        if member.kafka_id == self.leader and not self.unsaved:
+            for each in self.members.values():
+                each.assignment = assignments.get(each.kafka_id, b"")
+            self._deadline_s = math.inf
+            self._change()
+
+    def heartbeat(self, member: Participant, now_s: float) -> None:
+        """Take a Heartbeat of a member that `current` has returned."""
+        self._heard(member, now_s)
+        if self.state is State.PREPARING:
+            raise GroupError("rebalance_in_progress")
+
+    def check_commit(self, member: Participant, now_s: float) -> None:
+        """Take an OffsetCommit of a member that `current` has returned."""
+        if self.state is State.COMPLETING:
+            raise GroupError("rebalance_in_progress")
+        self._heard(member, now_s)
+
+    def leave(self, kafka_id: str, instance_id: str, now_s: float) -> None:
+        """Remove a member. An operator may name a static one by its instance id alone."""
+        if self._offered.pop(kafka_id, None) is None:
+            static = None if kafka_id else self._instance(instance_id)
+            self._remove([static or self.member(kafka_id, instance_id)], now_s)
+
+    def member(self, kafka_id: str, instance_id: str) -> Participant:
+        """Return the member that a request names."""
+        member = self.members.get(kafka_id)
+        if member is not None and instance_id in ("", member.instance_id):
+            return member
+        raise GroupError("unknown_member_id" if self._instance(instance_id) is None else "fenced_instance_id")
+
+    def current(self, kafka_id: str, instance_id: str, generation: int) -> Participant:
+        """Return the member that a request names, if it is of this generation."""
+        member = self.member(kafka_id, instance_id)
+        if generation != self.generation:
+            raise GroupError("illegal_generation")
+        return member
+
+    # Events.
+
+    def saved(self, change: int, now_s: float) -> None:
+        """The state as of this value of `unsaved` is replicated."""
+        if change != self.unsaved:
+            return
+        self.unsaved, self.state = 0, State.STABLE
+        for member in self.members.values():
+            if member.on_join is not None:
+                self._answer_join(member, now_s, keeps_assignment=True)
+            elif (on_sync := member.on_sync) is not None:
+                member.on_sync = None
+                self._heard(member, now_s)
+                on_sync(member.assignment)
+
+    def not_saved(self, change: int, code: str, now_s: float) -> None:
+        """The state as of this value of `unsaved` may not be replicated: the members have to join again."""
+        if change == self.unsaved:
+            self.fail_all(code, now_s)
+            self._prepare(now_s)
+
+    def fail_all(self, code: str, now_s: float) -> None:
+        """End all waiting requests with an error."""
+        for member in self.members.values():
+            if member.on_join or member.on_sync:
+                self._heard(member, now_s)
+                member.fail(code)
+
+    def tick(self, now_s: float) -> None:
+        """Act on timeouts. Call it at `next_s`."""
+        self._offered = {each: at_s for each, at_s in self._offered.items() if at_s > now_s}
+        silent = [each for each in self.members.values() if each.on_join is None and each.on_sync is None]
+        is_over, keeps_static = now_s >= self._deadline_s, self.state is State.PREPARING
+        gone = [
+            each
+            for each in silent
+            if each.expires_s <= now_s or (is_over and not (keeps_static and each.instance_id))
+        ]
+        if gone:
+            self._remove(gone, now_s)
+        self._complete_if_joined(now_s)
+        waits = [each.expires_s for each in self.members.values() if not (each.on_join or each.on_sync)]
+        times = [*waits, *self._offered.values(), self._deadline_s, self._gathers_until_s]
+        self.next_s = min((each for each in times if each > now_s), default=math.inf)
+
+    # Transitions.
+
+    def _add(self, now_s: float) -> None:
+        if self.state is State.EMPTY:
+            self._first_join_s = now_s
+        self._prepare(now_s)
+        if now_s < self._first_join_s + _GATHER_S_MAX:
+            self._gathers_until_s = self._by(min(now_s + GATHER_S, self._deadline_s))
+
+    def _remove(self, gone: list[Participant], now_s: float) -> None:
+        for member in gone:
+            del self.members[member.kafka_id]
+            member.fail("unknown_member_id")
+        if self.members:
+            self._prepare(now_s)
+            self._complete_if_joined(now_s)
+        else:
+            self.state, self.unsaved, self._deadline_s = State.EMPTY, 0, math.inf
+
+    def _prepare(self, now_s: float) -> None:
+        if self.state is State.PREPARING:
+            return
+        for member in self.members.values():
+            if member.on_sync is not None:
+                self._heard(member, now_s)
+                member.fail("rebalance_in_progress")
+        self.state, self.unsaved = State.PREPARING, 0
+        self._set_deadline(now_s)
+
+    def _complete_if_joined(self, now_s: float) -> None:
+        if self.state is not State.PREPARING or now_s < self._gathers_until_s:
+            return
+        joined = [each for each in self.members.values() if each.on_join is not None]
+        if not joined or (len(joined) < len(self.members) and now_s < self._deadline_s):
+            return
+        self.state, self.generation, self.protocol = State.COMPLETING, self.generation + 1, self._vote()
+        self._first_join_s = -math.inf
+        if all(each.kafka_id != self.leader for each in joined):
+            self.leader = joined[0].kafka_id
+        self._set_deadline(now_s)
+        for member in joined:
+            self._answer_join(member, now_s)
+
+    def _change(self) -> None:
+        self.unsaved = self._changes = self._changes + 1
+
+    def _answer_join(self, member: Participant, now_s: float, *, keeps_assignment: bool = False) -> None:
+        on_join, member.on_join = member.on_join, None
+        assert on_join is not None, "it has a join that waits"
+        listed = self.members.values() if member.kafka_id == self.leader else ()
+        members = [(each.kafka_id, each.instance_id, each.protocols[self.protocol]) for each in listed]
+        self._heard(member, now_s)
+        on_join(Joined(self.generation, self.protocol, self.leader, members, keeps_assignment))
+
+    # Rules.
+
+    def _check_protocols(self, member: Participant, protocol_type: str, before: Participant | None) -> None:
+        others = [each.protocols for each in self.members.values() if each is not before]
+        is_shared = any(all(name in each for each in others) for name in member.protocols)
+        if not protocol_type or not is_shared or (others and protocol_type != self.protocol_type):
+            raise GroupError("inconsistent_group_protocol")
+
+    def _vote(self) -> str:
+        """Return the protocol that most members prefer, among those that all support."""
+        supported = [each.protocols for each in self.members.values()]
+        shared = set(supported[0]).intersection(*supported)
+        votes = Counter(next(name for name in each if name in shared) for each in supported)
+        return votes.most_common(1)[0][0]
+
+    def _may_skip_rebalance(self, before: Participant, member: Participant) -> bool:
+        """A member that joins again unchanged has lost the response. The leader wants a new assignment."""
+        if before.protocols != member.protocols or self.unsaved:
+            return False
+        return self.state is State.COMPLETING or (
+            self.state is State.STABLE and member.kafka_id != self.leader
+        )
+
+    def _keeps_subscription(self, before: Participant, member: Participant) -> bool:
+        """May a restarted static member keep its assignment? Its metadata may differ in other ways."""
+        if self.protocol not in member.protocols:
+            return False
+        old, new = before.protocols[self.protocol], member.protocols[self.protocol]
+        return self.protocol_type != CONSUMER or set(subscribed_topics(old)) == set(subscribed_topics(new))
+
+    def _instance(self, instance_id: str) -> Participant | None:
+        if not instance_id:
+            return None
+        return next((each for each in self.members.values() if each.instance_id == instance_id), None)
+
+    def _heard(self, member: Participant, now_s: float) -> None:
+        member.expires_s = self._by(now_s + member.session_ms / 1000)
+
+    def _set_deadline(self, now_s: float) -> None:
+        self._deadline_s = self._by(now_s + max(each.rebalance_ms for each in self.members.values()) / 1000)
+
+    def _by(self, at_s: float) -> float:
+        self.next_s = min(self.next_s, at_s)
+        return at_s
