@@ -28,6 +28,7 @@ from quorumlog.backup.target import open_target
 from quorumlog.client import InvalidRequest, OffsetOutOfRange, ProducerRecord
 from quorumlog.proto.token import Token
 from tests.model.disk import KEYS, PLAIN, copies_in
+from tests.model.kafka import send_as_kafka
 from tests.model.oracle import DAY_MS, SETTLE_S, Oracle, Record
 from tests.model.readers import READERS
 from tests.model.world import World
@@ -363,12 +364,15 @@ class LogModel(RuleBasedStateMachine):
                     ProducerRecord(each.value, each.key, each.headers, number)
                     for each, number in zip(records, places, strict=True)
                 ]
-                for record, sent in zip(
-                    records, await producer.send_records(topic.name, outgoing), strict=True
-                ):
-                    record.offset, record.raft_index = sent.offset, int(Token(sent.token))
+                if records[0].number % 2:
+                    stored = await send_as_kafka(self.log, topic.name, outgoing, now_ms)
+                else:
+                    sent = await producer.send_records(topic.name, outgoing)
+                    stored = [(each.offset, int(Token(each.token))) for each in sent]
+                for record, number, (offset, raft_index) in zip(records, places, stored, strict=True):
+                    record.offset, record.raft_index = offset, raft_index
                     record.append_ms = record.seen_ms = now_ms
-                    self.oracle.append(topic.partitions[sent.partition], record)
+                    self.oracle.append(topic.partitions[number], record)
 
 
 async def _consume(log, name):

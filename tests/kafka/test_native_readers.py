@@ -1,0 +1,73 @@
+"""Native clients, those of the releases too, on topics with Kafka batches."""
+
+import json
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, Producer
+
+import quorumlog
+from tests.previous.build import CHECKOUT, released_build
+from tests.support.waiting import UNIT_S
+
+pytestmark = pytest.mark.cluster
+
+CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
+WAIT_S = 20 * UNIT_S
+COMMAND = "-c", "import sys; from quorumlog.command.main import main; sys.exit(main(sys.argv[1:]))"
+PROGRAM = str(Path(__file__).with_name("native_program.py"))
+
+
+def fill(cluster, topic):
+    """Write 50 records under each codec and a native one, and commit an offset; return keys and values."""
+    written = []
+    with cluster.client().producer() as native:
+        for codec in CODECS:
+            producer = Producer({"bootstrap.servers": cluster.bootstrap_servers, "compression.type": codec})
+            for number in range(50):
+                written.append([f"key {number}", f"{codec} {number} " * 20])
+                producer.produce(topic, written[-1][1], written[-1][0], headers=[("null", None)])
+            assert producer.flush(WAIT_S) == 0
+            written.append([codec, "native"])
+            native.send(topic, b"native", codec.encode())
+    config = {"bootstrap.servers": cluster.bootstrap_servers, "group.id": "kafka"}
+    consumer = Consumer(config | {"auto.offset.reset": "earliest", "enable.auto.commit": False})
+    consumer.subscribe([topic])
+    consumer.commit(consumer.poll(WAIT_S), asynchronous=False)
+    consumer.close()
+    return written
+
+
+@pytest.mark.parametrize("commit", ["e65d860", "35a39b7", None])
+def test_every_release_reads_kafka_batches(quorumlog_kafka, commit):
+    build, topic = CHECKOUT if commit is None else released_build(commit), quorumlog_kafka.topic()
+    written = fill(quorumlog_kafka, topic)
+    if commit != "e65d860":  # which reads no thinned batch of any encoding
+        quorumlog_kafka.client().redact(topic, 0, 60)
+        del written[60]
+    found = json.loads(build.python(PROGRAM, quorumlog_kafka.servers, topic))
+    assert found.pop("consumer") == written
+    if commit != "e65d860":  # which has nothing else
+        assert found.pop("reverse") == written[::-1]
+        assert sorted(found.pop("queue")) == sorted(written)
+        assert found.pop("table") == dict(written)
+        assert found.pop("group") == "ordered"
+
+
+@pytest.mark.parametrize("commit", ["35a39b7", None])
+def test_a_backup_of_any_release_restores_kafka_batches_and_offsets(quorumlog_kafka, tmp_path, commit):
+    build, topic = CHECKOUT if commit is None else released_build(commit), quorumlog_kafka.topic()
+    written = fill(quorumlog_kafka, topic)
+    build.python(*COMMAND, "backup", str(tmp_path / "backup"), "-s", quorumlog_kafka.servers)
+    CHECKOUT.python(
+        *COMMAND,
+        "restore",
+        str(tmp_path / "backup"),
+        "--to",
+        str(tmp_path / "log"),
+        "--node-id",
+        "n1",
+    )
+    with quorumlog.open(tmp_path / "log") as log, log.consumer(topic, end="latest") as restored:
+        assert [[each.key.decode(), each.value.decode()] for each in restored] == written
+        assert [each.offset for each in log.describe_group("kafka").partitions] == [1]
