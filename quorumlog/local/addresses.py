@@ -6,12 +6,14 @@ import os
 import random
 import socket
 from collections import deque
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quorumlog.proto.protocol import CLIENT_PORT
 
 PORTS_BETWEEN_NODES = 10
+KAFKA_PORT = 9092  # of n1; the other nodes have the next ones
 _PORT_MIN = 10_000
 _PORTS_MIN = 2_000  # to choose from
 _USUALLY_EPHEMERAL_FROM = 32_768
@@ -73,6 +75,11 @@ def with_kafka(addresses: list[Addresses], first_port: int = 0) -> list[Addresse
     """Add a Kafka listener to each node: from `first_port` on, or on free ports."""
     ports = range(first_port, first_port + len(addresses)) if first_port else free_ports(len(addresses))
     return [replace(each, kafka=f"127.0.0.1:{port}") for each, port in zip(addresses, ports, strict=True)]
+
+
+def taken_ports(ports: Iterable[int]) -> list[int]:
+    """Return those of the ports that are in use."""
+    return [port for port in ports if not _is_free(port)]
 
 
 def free_ports(count: int) -> list[int]:

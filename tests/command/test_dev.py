@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,9 +13,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from confluent_kafka import Producer
 
 from quorumlog.command.dev.state import DevNode, DevState, read_state
+from quorumlog.command.shell.kafka_listeners import level_warning
 from quorumlog.local.addresses import Addresses, _is_free, _own_ports, free_ports
+from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from tests.support.waiting import UNIT_S, eventually
 
 COMMAND = [sys.executable, "-m", "quorumlog.command.main"]
@@ -174,8 +178,6 @@ def test_data_of_another_number_of_nodes_is_left_alone(tmp_path: Path) -> None:
 
 @pytest.mark.cluster
 def test_a_port_that_is_in_use_is_named(dev: Dev) -> None:
-    import socket
-
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -184,3 +186,64 @@ def test_a_port_that_is_in_use_is_named(dev: Dev) -> None:
     if port <= 65_000:
         assert done.returncode == 1
         assert "n1.log" in done.stderr
+
+
+def produce_by_kafka(address: str, value: bytes) -> None:
+    producer = Producer({"bootstrap.servers": address})
+    producer.produce("made-on-demand", value)
+    assert producer.flush(30 * UNIT_S) == 0
+
+
+@pytest.mark.cluster
+def test_the_kafka_listener_stays_until_it_is_turned_off(dev: Dev) -> None:
+    dev.start("--kafka-port", str(free_ports(1)[0]))
+    address = dev.status()["nodes"][0]["kafka"]
+    produce_by_kafka(address, b"one")
+    dev("dev", "stop")
+    again = dev("dev", "start", "--port", str(_four_in_a_row()))
+    assert f"Kafka clients: {address}\n" in again.stderr
+    assert address in dev("dev", "status").stdout
+    produce_by_kafka(address, b"two")
+    dev("dev", "stop")
+    assert "Kafka" not in dev("dev", "start", "--no-kafka").stderr
+    assert dev.status()["nodes"][0]["kafka"] == ""
+    assert dev("consume", "made-on-demand", "-e").stdout == "one\ntwo\n"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("command", [("dev", "start"), ("local",)])
+def test_a_kafka_port_that_is_in_use_is_named(dev: Dev, command: tuple[str, ...]) -> None:
+    (port,) = free_ports(1)
+    with socket.create_server(("127.0.0.1", port)):
+        done = dev(*command, "--directory", str(dev.directory), "--nodes", "1", "--kafka-port", str(port))
+    assert done.returncode == 1
+    assert f"port {port} is in use" in done.stderr
+    assert "--kafka-port" in done.stderr
+    assert not dev.directory.exists()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("command", [("dev", "start"), ("local",)])
+def test_kafka_without_its_extra_says_what_to_install(tmp_path: Path, command: tuple[str, ...]) -> None:
+    program = "import runpy, sys; sys.modules['kio'] = None\n"
+    program += "runpy.run_module('quorumlog.command.main', None, '__main__')"
+    words = [sys.executable, "-c", program, *command, "--kafka", "--directory", str(tmp_path / "var")]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=60 * UNIT_S, check=False)
+    assert 'pip install "quorumlog[kafka]"' in done.stderr
+    assert "Traceback" not in done.stderr
+    assert not (tmp_path / "var").exists()
+
+
+def test_only_data_of_an_older_release_needs_an_upgrade_for_kafka() -> None:
+    assert "quorumlog cluster upgrade" in level_warning(KAFKA_LEVEL - 1)
+    assert level_warning(0) == level_warning(KAFKA_LEVEL) == ""
+
+
+def test_a_state_from_before_the_kafka_listener_is_read(tmp_path: Path) -> None:
+    addresses = {"client": "127.0.0.1:9650", "peer": "127.0.0.1:9651", "http": "", "wire": "", "relay": ""}
+    nodes = [{"node_id": "n1", "addresses": addresses, "pid": 0}]
+    content = {"format": 1, "nodes": nodes, "restarts": True, "supervisor": 0}
+    (tmp_path / "dev.json").write_text(json.dumps(content))
+    state = read_state(tmp_path)
+    assert state is not None
+    assert state.kafka_port is None

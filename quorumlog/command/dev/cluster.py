@@ -11,12 +11,15 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError, Unavailable, UnknownOption
 from quorumlog.command.dev.state import FILE, DevNode, DevState, read_state
-from quorumlog.local.addresses import usual_addresses, usual_or_free_addresses
+from quorumlog.command.shell.kafka_listeners import add_listeners, level_warning
+from quorumlog.command.terminal.output import note
+from quorumlog.local.addresses import KAFKA_PORT, Addresses, usual_addresses, usual_or_free_addresses
 from quorumlog.local.cluster import START_TIMEOUT_S
 from quorumlog.local.process import end_of_log
 from quorumlog.proto.child import python_child
@@ -65,8 +68,19 @@ class DevCluster:
         except ValueError as error:
             raise UnknownOption(str(error), hint="choose another --directory") from None
 
-    def start(self, count: int | None, port: int | None, *, restarts: bool) -> DevState:
-        """Start the cluster, and wait until it serves. Raises UnknownOption, DevFailed."""
+    def start(
+        self,
+        count: int | None,
+        port: int | None,
+        *,
+        restarts: bool,
+        kafka: bool | None = None,
+        kafka_port: int | None = None,
+    ) -> DevState:
+        """Start the cluster, and wait until it serves. None means: as in the previous run.
+
+        Raises UnknownOption, MissingExtra, PortInUse, DevFailed.
+        """
         known = self.state()
         if known is not None and self.is_running:
             raise UnknownOption(
@@ -77,7 +91,12 @@ class DevCluster:
                 f"{self.directory} has the data of {len(known.nodes)} nodes, not of {count}",
                 hint="delete the data with quorumlog dev purge, or choose another --directory",
             )
-        state = DevState(_nodes(known, count, port), restarts)
+        addresses = _addresses(known, count, port)
+        kafka_port = kafka_port or (known.kafka_port if known is not None else None)
+        if kafka or (kafka is None and kafka_port):
+            addresses = add_listeners(addresses, kafka_port or KAFKA_PORT)
+        nodes = tuple(DevNode(f"n{number}", each) for number, each in enumerate(addresses, start=1))
+        state = DevState(nodes, restarts)
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         state.write(self.directory)
         supervisor = self._spawn()
@@ -128,7 +147,9 @@ class DevCluster:
                 supervisor.terminate()
                 raise DevFailed(f"node {ended} did not start; {end_of_log(self.directory / f'{ended}.log')}")
             try:
-                async with AsyncClient(state.servers, connect_timeout_ms=500):
+                async with AsyncClient(state.servers, connect_timeout_ms=500) as client:
+                    if state.kafka_port and (warning := level_warning((await client.status()).feature_level)):
+                        note(warning)
                     return
             except Unavailable:
                 if time.monotonic() > deadline_s:
@@ -159,13 +180,12 @@ def take_lock(directory: Path) -> int | None:
     return descriptor
 
 
-def _nodes(known: DevState | None, count: int | None, port: int | None) -> tuple[DevNode, ...]:
-    """Keep the known addresses, unless the user asks for a port."""
+def _addresses(known: DevState | None, count: int | None, port: int | None) -> list[Addresses]:
+    """Return the addresses without Kafka's: the known ones, unless the user asks for a port."""
     if known is not None and port is None:
-        return tuple(DevNode(node.node_id, node.addresses) for node in known.nodes)
+        return [replace(node.addresses, kafka="") for node in known.nodes]
     number_of = count or (len(known.nodes) if known is not None else _NODES)
-    addresses = usual_addresses(number_of, port) if port is not None else usual_or_free_addresses(number_of)
-    return tuple(DevNode(f"n{number}", each) for number, each in enumerate(addresses, start=1))
+    return usual_addresses(number_of, port) if port is not None else usual_or_free_addresses(number_of)
 
 
 def _eventually(condition: Callable[[], bool], timeout_s: float) -> bool:

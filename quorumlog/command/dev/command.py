@@ -11,7 +11,7 @@ from quorumlog.command.shell.common_options import CONFIRMATION, OUTPUT
 from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.help_page import examples
-from quorumlog.command.shell.numbers import node_count
+from quorumlog.command.shell.numbers import first_port, node_count
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
 
@@ -36,13 +36,6 @@ _DIRECTORY = (
 )
 
 
-def _port(text: str) -> int:
-    port = int(text) if text.isascii() and text.isdecimal() else 0
-    if not 1024 <= port <= 65_000:
-        raise click.BadParameter(f"expected a port from 1024 to 65000, got {text!r}")
-    return port
-
-
 def _cluster(options: Options) -> DevCluster:
     from quorumlog.command.dev.cluster import DevCluster, default_directory
 
@@ -57,22 +50,45 @@ def _cluster(options: Options) -> DevCluster:
     help="number of nodes: 1, 3 or 5 (default: the previous value, or 3)",
 )
 @click.option(
-    "--port", type=_port, metavar="PORT", help="client port of n1 (default: the previous value, or 9650)"
+    "--port", type=first_port, metavar="PORT", help="client port of n1 (default: the previous value, or 9650)"
+)
+@click.option(
+    "--kafka/--no-kafka",
+    default=None,
+    help="serve Kafka clients, and create the topics that they use (default: the previous value, or no)",
+)
+@click.option(
+    "--kafka-port",
+    type=first_port,
+    metavar="PORT",
+    help="Kafka port of n1; implies --kafka (default: the previous value, or 9092)",
 )
 @click.option("--no-restart", is_flag=True, help="do not restart nodes that exit")
 def start(options: Options) -> int:
     """Start the cluster, and wait until it is ready."""
+    from quorumlog.client.base.errors import UnknownOption
+    from quorumlog.command.shell.kafka_listeners import bootstrap_servers
     from quorumlog.command.shell.profile_file import load_profiles, save_profiles
     from quorumlog.command.shell.profiles import Profile
     from quorumlog.command.terminal.output import counted, note
 
+    if options.kafka is False and options.kafka_port:
+        raise UnknownOption("--kafka-port and --no-kafka exclude each other")
     cluster = _cluster(options)
-    state = cluster.start(options.nodes, options.port, restarts=not options.no_restart)
+    state = cluster.start(
+        options.nodes,
+        options.port,
+        restarts=not options.no_restart,
+        kafka=options.kafka,
+        kafka_port=options.kafka_port,
+    )
     profiles = load_profiles().with_one("dev", Profile(servers=state.servers))
     save_profiles(profiles.using("dev") if not profiles.in_use else profiles)
     nodes = counted(len(state.nodes), "node")
     note(f"{nodes} at {state.servers}; data in {cluster.directory}")
     note(f"status page: http://{state.nodes[0].addresses.http}/")
+    if kafka := bootstrap_servers(node.addresses for node in state.nodes):
+        note(f"Kafka clients: {kafka}")
     if profiles.in_use not in ("", "dev"):
         note(f"hint: profile {profiles.in_use} is in use; to change it: quorumlog profile use dev")
     return 0
@@ -92,6 +108,7 @@ def status(options: Options) -> int:
             "state": "running" if is_running and node.pid else "ended",
             "clients": node.addresses.client,
             "http": node.addresses.http,
+            "kafka": node.addresses.kafka,
             "pid": node.pid if is_running else 0,
             "log": str(cluster.directory / f"{node.node_id}.log"),
         }
@@ -104,7 +121,8 @@ def status(options: Options) -> int:
             print(f"no cluster in {cluster.directory}; to start one: quorumlog dev start")
         else:
             print(f"{'running' if is_running else 'stopped'}; data in {cluster.directory}")
-            titles = ("node", "state", "clients", "http", "pid", "log")
+            kafka = ("kafka",) if nodes[0]["kafka"] else ()
+            titles = ("node", "state", "clients", "http", *kafka, "pid", "log")
             print_table(titles, [[node[title] for title in titles] for node in nodes])
     return 0 if is_running else 1
 
@@ -149,6 +167,7 @@ dev = Group(
     epilog=examples(
         "quorumlog dev start                start three nodes",
         "quorumlog dev start --nodes 1      start one node, which is faster",
+        "quorumlog dev start --kafka        serve Kafka clients at localhost:9092",
         "quorumlog dev status",
         "quorumlog dev stop                 stop, and keep the data",
         "quorumlog dev purge                stop, and delete the data",

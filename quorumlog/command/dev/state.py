@@ -38,6 +38,12 @@ class DevState:
         """The client addresses of all nodes."""
         return ",".join(node.addresses.client for node in self.nodes)
 
+    @property
+    def kafka_port(self) -> int | None:
+        """The Kafka port of n1; None: the nodes have no Kafka listener."""
+        address = self.nodes[0].addresses.kafka
+        return int(address.rpartition(":")[2]) if address else None
+
     def with_pids(self, pids: Sequence[int]) -> DevState:
         """Return a copy with new process ids."""
         nodes = [replace(node, pid=pid) for node, pid in zip(self.nodes, pids, strict=True)]

@@ -6,7 +6,7 @@ import click
 
 from quorumlog.command.shell.completions import complete_directories, complete_files
 from quorumlog.command.shell.connection import run
-from quorumlog.command.shell.numbers import node_count
+from quorumlog.command.shell.numbers import first_port, node_count
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
 
@@ -16,6 +16,7 @@ from quorumlog.command.shell.parser import command
     example=(
         "quorumlog local --directory /tmp/quorumlog",
         "quorumlog local --input app.log --once      kill the leader halfway, then stop",
+        "quorumlog local --kafka                     also serve Kafka clients",
     ),
 )
 @click.option(
@@ -42,6 +43,10 @@ from quorumlog.command.shell.parser import command
     help="kill the leader halfway, stop at the end, and print the result as a JSON line",
 )
 @click.option("--tls", is_flag=True, help="use mutual TLS, with new certificates in DIR/certs")
+@click.option("--kafka", is_flag=True, help="serve Kafka clients, and create the topics that they use")
+@click.option(
+    "--kafka-port", type=first_port, metavar="PORT", help="Kafka port of n1; implies --kafka (default: 9092)"
+)
 def local(options: Options) -> int:
     """Start a cluster on this machine, and test it with real input.
 
@@ -50,9 +55,18 @@ def local(options: Options) -> int:
     """
     from quorumlog.client.base.errors import UnknownOption
     from quorumlog.command.local.trial import Trial
+    from quorumlog.local.addresses import KAFKA_PORT
 
     if options.once and options.nodes == 1:
         raise UnknownOption("--once kills the leader: it needs at least 3 nodes")
 
-    trial = Trial(options.directory, options.input, options.nodes, once=options.once, tls=options.tls)
+    kafka_port = options.kafka_port or (KAFKA_PORT if options.kafka else None)
+    trial = Trial(
+        options.directory,
+        options.input,
+        options.nodes,
+        once=options.once,
+        tls=options.tls,
+        kafka_port=kafka_port,
+    )
     return run(trial.run)

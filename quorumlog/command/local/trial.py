@@ -28,6 +28,7 @@ from quorumlog.client.base.metadata import BatchMetadata
 from quorumlog.client.producer.deliveries import BatchDelivery
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.command.local.input import Input, choose_input
+from quorumlog.command.shell.kafka_listeners import add_listeners, bootstrap_servers, level_warning
 from quorumlog.local.addresses import usual_or_free_addresses
 from quorumlog.local.cluster import START_TIMEOUT_S, ProcessCluster
 from quorumlog.local.observer import ClusterObserver
@@ -71,12 +72,22 @@ class Trial:
     """One run."""
 
     def __init__(
-        self, directory: str, input_path: str | None, nodes: int, *, once: bool, tls: bool = False
+        self,
+        directory: str,
+        input_path: str | None,
+        nodes: int,
+        *,
+        once: bool,
+        tls: bool = False,
+        kafka_port: int | None = None,
     ) -> None:
         self._once = once
         self._directory = Path(directory)
         self._input = Input(choose_input(input_path))
-        self._nodes = ProcessCluster(self._directory, usual_or_free_addresses(nodes), tls=tls)
+        addresses = usual_or_free_addresses(nodes)
+        if kafka_port is not None:
+            addresses = add_listeners(addresses, kafka_port)
+        self._nodes = ProcessCluster(self._directory, addresses, tls=tls)
         self._report = Report(input=str(self._input.path))
         self._killed_s = 0.0
 
@@ -113,6 +124,10 @@ class Trial:
             _say(f"leader: {leader.node_id} (term {leader.term})")
             async with AsyncClient(follower.client_address, route="any", tls=self._nodes.tls) as client:
                 report.topic = await self._create_topic(client)
+                if follower.addresses.kafka and (
+                    warning := level_warning((await client.status()).feature_level)
+                ):
+                    _say(warning)
                 await self._produce(client, leader)
             report.leader_after = (await self._leader(observer)).node_id
             await self._read_back(other)
@@ -252,9 +267,11 @@ class Trial:
             for name, file in files.items()
         )
         page = f"{'http' if tls is None else 'https'}://{self._nodes['n1'].addresses.http}/#topic={topic}"
+        brokers = bootstrap_servers(node.addresses for node in self._nodes)
+        kafka = f"\nKafka clients{'' if tls is None else ', with TLS'}: {brokers}" if brokers else ""
         _say(
             f"""
-The cluster runs until you press Ctrl-C. Status page: {page}
+The cluster runs until you press Ctrl-C. Status page: {page}{kafka}
 Try in another terminal:
 
   export QUORUMLOG_SERVERS={servers}{exports}

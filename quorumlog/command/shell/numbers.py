@@ -83,3 +83,11 @@ def timeout(*, above_zero: bool = False) -> Callable[[str], float]:
         return number(str(seconds(text)) if has_unit else text)
 
     return parse
+
+
+def first_port(text: str) -> int:
+    """Parse the first of the ports of a local cluster."""
+    port = int(text) if text.isascii() and text.isdecimal() else 0
+    if not 1024 <= port <= 65_000:
+        raise click.BadParameter(f"expected a port from 1024 to 65000, got {text!r}")
+    return port

@@ -1,0 +1,45 @@
+"""The Kafka listeners of `quorumlog local` and `quorumlog dev`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.local.addresses import Addresses, taken_ports, with_kafka
+from quorumlog.proto.extras import require
+
+_KAFKA_LEVEL = 3  # the feature level that the listener needs
+
+
+class PortInUse(QuorumlogError):
+    """Another program listens on a port that the cluster needs."""
+
+    code = "PORT_IN_USE"
+
+
+def add_listeners(addresses: list[Addresses], first_port: int) -> list[Addresses]:
+    """Give each node a Kafka port, from `first_port` on. Raises MissingExtra, PortInUse.
+
+    There is no fallback to free ports: a client that dials the usual one would reach another broker.
+    """
+    require("kafka", "the Kafka listener")
+    if taken := taken_ports(range(first_port, first_port + len(addresses))):
+        raise PortInUse(
+            f"cannot serve Kafka clients: port {taken[0]} is in use",
+            hint="stop the program that listens there, or choose other ports with --kafka-port",
+        )
+    return with_kafka(addresses, first_port)
+
+
+def level_warning(feature_level: int) -> str:
+    """Return a warning if the log is of an older release and cannot hold Kafka batches, or nothing."""
+    if not 0 < feature_level < _KAFKA_LEVEL:
+        return ""
+    return (
+        f"warning: Kafka clients are refused at feature level {feature_level}; run quorumlog cluster upgrade"
+    )
+
+
+def bootstrap_servers(addresses: Iterable[Addresses]) -> str:
+    """Return the value of `bootstrap.servers`; empty: the nodes have no Kafka listener."""
+    return ",".join(each.kafka for each in addresses if each.kafka)
