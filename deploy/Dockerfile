@@ -16,9 +16,9 @@ COPY . .
 # wheel of pip can run itself.
 RUN python3 -m venv --without-pip /opt/quorumlog \
     && if [ -d wheels ]; then \
-        /opt/quorumlog/bin/python3 "$(echo wheels/pip-*.whl)/pip" install --no-index --find-links wheels "quorumlog[server,cli,otel,s3]"; \
+        /opt/quorumlog/bin/python3 "$(echo wheels/pip-*.whl)/pip" install --no-index --find-links wheels "quorumlog[server,cli,kafka,otel,s3]"; \
     else \
-        python3 -m pip --python /opt/quorumlog/bin/python3 install --no-cache-dir ".[server,cli,otel,s3]"; \
+        python3 -m pip --python /opt/quorumlog/bin/python3 install --no-cache-dir ".[server,cli,kafka,otel,s3]"; \
     fi
 
 FROM ${BASE}
@@ -34,7 +34,7 @@ ENV PATH=/opt/quorumlog/bin:$PATH \
 USER quorumlog
 # A new named volume gets the owner of the directory that it covers.
 VOLUME /var/lib/quorumlog
-EXPOSE 9650 9651 9652 9653
+EXPOSE 9092 9650 9651 9652 9653
 STOPSIGNAL SIGTERM
 # Healthy means that the node serves, not that there is a majority: a restart does not bring other nodes back. The
 # script does the same as `quorumlog health` in a tenth of the processor time: it loads no packages (-I -S).

@@ -27,7 +27,7 @@ cp -R "$top/deploy/systemd" "$stage/source/deploy/"
 pip() { "$python" -m pip --quiet --disable-pip-version-check "$@"; }
 
 # The Dockerfile needs pip, too. Packages that exist only as source (pysyncobj) become wheels here.
-pip wheel --wheel-dir "$stage/made" "${WHEEL:-$stage/source}[server,cli,otel,s3]" pip
+pip wheel --wheel-dir "$stage/made" "${WHEEL:-$stage/source}[server,cli,kafka,otel,s3]" pip
 
 # Compiled wheels match only this version of Python; the image may have another.
 version='import sys; print("%d.%d" % sys.version_info[:2])'
@@ -38,7 +38,7 @@ else
     machine=$(uname -m)
     pip download --dest "$stage/wheels" --find-links "$stage/made" --only-binary :all: --python-version "$wanted" \
         --platform "manylinux_2_28_$machine" --platform "manylinux_2_17_$machine" \
-        --platform "manylinux2014_$machine" "$(echo "$stage"/made/quorumlog-*.whl)[server,cli,otel,s3]" pip
+        --platform "manylinux2014_$machine" "$(echo "$stage"/made/quorumlog-*.whl)[server,cli,kafka,otel,s3]" pip
 fi
 
 mkdir -p "$stage/context/deploy"

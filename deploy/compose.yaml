@@ -1,4 +1,4 @@
-# Three nodes on one machine, each with a volume, and ports on loopback for clients and HTTP.
+# Three nodes on one machine, each with a volume, and ports on loopback for clients, Kafka clients and HTTP.
 #
 #   docker compose -p quorumlog -f deploy/compose.yaml up --build --detach --wait        (or docker-compose 1.29)
 #   quorumlog cluster status --bootstrap-servers localhost:9650
@@ -6,6 +6,8 @@
 #
 # Nodes advertise their names in this network (n1:9650). A client outside cannot resolve them: it stays at the published
 # port, and that node forwards its writes to the leader.
+# Kafka clients connect to localhost:9092 from the host, and to n1:9092 from a container in this network. A node has
+# a listener for each, because a Kafka client connects to the addresses that the brokers advertise.
 # Status pages, probes and metrics are at http://localhost:9652, 9662 and 9672. They show records, so the ports are open
 # on loopback only.
 # Peers do not encrypt their connections: do not add other containers to this network, or use TLS (docs/operations.md).
@@ -36,6 +38,8 @@ x-environment: &environment
   QUORUMLOG_CLUSTER: ${QUORUMLOG_CLUSTER:-compose}
   QUORUMLOG_HTTP__LISTEN: 0.0.0.0:9652
   QUORUMLOG_WIRE__LISTEN: 0.0.0.0:9653
+  QUORUMLOG_KAFKA__LISTEN: 0.0.0.0:9092,0.0.0.0:19092
+  QUORUMLOG_KAFKA__AUTO_CREATE_TOPICS: "true"
   QUORUMLOG_PEERS: n1=n1:9651,n2=n2:9651,n3=n3:9651
 
 services:
@@ -46,10 +50,12 @@ services:
       QUORUMLOG_NODE_ID: n1
       QUORUMLOG_CLIENT__ADVERTISED: n1:9650
       QUORUMLOG_HTTP__ADVERTISED: localhost:${QUORUMLOG_HTTP_PORT_N1:-9652}
+      QUORUMLOG_KAFKA__ADVERTISED: n1:9092,localhost:${QUORUMLOG_KAFKA_PORT_N1:-9092}
     volumes: ["n1:/var/lib/quorumlog"]
     ports:
       - "127.0.0.1:${QUORUMLOG_PORT_N1:-9650}:9650"
       - "127.0.0.1:${QUORUMLOG_HTTP_PORT_N1:-9652}:9652"
+      - "127.0.0.1:${QUORUMLOG_KAFKA_PORT_N1:-9092}:19092"
 
   n2:
     <<: *node
@@ -58,10 +64,12 @@ services:
       QUORUMLOG_NODE_ID: n2
       QUORUMLOG_CLIENT__ADVERTISED: n2:9650
       QUORUMLOG_HTTP__ADVERTISED: localhost:${QUORUMLOG_HTTP_PORT_N2:-9662}
+      QUORUMLOG_KAFKA__ADVERTISED: n2:9092,localhost:${QUORUMLOG_KAFKA_PORT_N2:-9093}
     volumes: ["n2:/var/lib/quorumlog"]
     ports:
       - "127.0.0.1:${QUORUMLOG_PORT_N2:-9660}:9650"
       - "127.0.0.1:${QUORUMLOG_HTTP_PORT_N2:-9662}:9652"
+      - "127.0.0.1:${QUORUMLOG_KAFKA_PORT_N2:-9093}:19092"
 
   n3:
     <<: *node
@@ -70,10 +78,12 @@ services:
       QUORUMLOG_NODE_ID: n3
       QUORUMLOG_CLIENT__ADVERTISED: n3:9650
       QUORUMLOG_HTTP__ADVERTISED: localhost:${QUORUMLOG_HTTP_PORT_N3:-9672}
+      QUORUMLOG_KAFKA__ADVERTISED: n3:9092,localhost:${QUORUMLOG_KAFKA_PORT_N3:-9094}
     volumes: ["n3:/var/lib/quorumlog"]
     ports:
       - "127.0.0.1:${QUORUMLOG_PORT_N3:-9670}:9650"
       - "127.0.0.1:${QUORUMLOG_HTTP_PORT_N3:-9672}:9652"
+      - "127.0.0.1:${QUORUMLOG_KAFKA_PORT_N3:-9094}:19092"
 
 volumes:
   n1:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import docker
 import pytest
+from confluent_kafka import Producer
 
 from quorumlog.client import Client
 from tests.cluster.load import Load, check_replica
@@ -75,6 +76,25 @@ def test_a_client_that_knows_one_published_port_writes_and_reads(nodes: ComposeC
     for name in NODES:
         values = nodes.replica(name).values("one-port", at_least_index=raft_index_of(sent[-1].token))
         assert values == [b"value-%d" % number for number in range(20)]
+
+
+def test_kafka_clients_work_from_the_host_and_from_a_container(nodes: ComposeCluster) -> None:
+    producer = Producer({"bootstrap.servers": nodes.kafka_addresses["n2"]})
+    producer.produce("from-kafka", b"one")
+    assert producer.flush(30) == 0
+    brokers = producer.list_topics(timeout=30).brokers.values()
+    assert {f"{each.host}:{each.port}" for each in brokers} == set(nodes.kafka_addresses.values())
+    with Client(nodes.addresses[nodes.wait_for_leader()]) as client:
+        assert [record.value for record in client.consumer("from-kafka", end="latest")] == [b"one"]
+    # The image has no Kafka client: this is a Metadata request of version 1, for no topics.
+    program = """
+import socket, struct, sys
+with socket.create_connection(("n2", 9092), 30) as connection, connection.makefile("rb") as response:
+    connection.sendall(struct.pack(">ihhihi", 14, 3, 1, 0, -1, 0))
+    sys.stdout.buffer.write(response.read(int.from_bytes(response.read(4))))
+"""
+    response = nodes.container("n1").exec_run(["python3", "-c", program]).output
+    assert [name for name in NODES if name.encode() + (9092).to_bytes(4) not in response] == []
 
 
 def is_ready(address: str) -> bool:

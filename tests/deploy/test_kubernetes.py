@@ -34,6 +34,7 @@ EVERYTHING = {
     },
     "storage": {"class": "fast"},
     "shareHosts": True,
+    "kafka": {"enabled": True},
     "tls": {"enabled": True, "issuer": "ours"},
     "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
     "pod": {"nodeSelector": {"disk": "fast"}, "priorityClassName": "high"},
@@ -126,6 +127,20 @@ def test_numbers_the_login_port_and_a_full_disk(helm: str, tmp_path: Path) -> No
         assert {"name": "login", "port": 9654, "targetPort": "login"} in specs["Service", name]["ports"]
     assert {"port": "login"} in specs["NetworkPolicy", "orders"]["ingress"][0]["ports"]
     assert container["readinessProbe"]["httpGet"]["path"] == "/readyz?exclude=disk_space"
+
+
+def test_kafka_clients_reach_each_pod_by_its_name(helm: str, tmp_path: Path) -> None:
+    assert "kafka" not in yaml.safe_dump_all(rendered(helm, tmp_path)).lower()
+    documents = rendered(helm, tmp_path, {"kafka": {"enabled": True}}, "orders")
+    specs = {(each["kind"], each["metadata"]["name"]): each["spec"] for each in documents}
+    (container,) = specs["StatefulSet", "orders"]["template"]["spec"]["containers"]
+    environment = environment_of(container, "orders-1")
+    assert environment["QUORUMLOG_KAFKA__LISTEN"] == "0.0.0.0:9092"
+    assert environment["QUORUMLOG_KAFKA__ADVERTISED"] == "orders-1.orders-headless.default.svc:9092"
+    assert {"name": "kafka", "containerPort": 9092} in container["ports"]
+    for name in ("orders", "orders-headless"):
+        assert {"name": "kafka", "port": 9092, "targetPort": "kafka"} in specs["Service", name]["ports"]
+    assert {"port": "kafka"} in specs["NetworkPolicy", "orders"]["ingress"][0]["ports"]
 
 
 def test_helm_finds_no_fault_and_refuses_unknown_values(helm: str) -> None:

@@ -97,12 +97,16 @@ class ComposeCluster:
         self._variables = {f"QUORUMLOG_PORT_{node_id.upper()}": str(port) for node_id, port in ports.items()}
         for node_id, port in http_ports.items():
             self._variables[f"QUORUMLOG_HTTP_PORT_{node_id.upper()}"] = str(port)
+        kafka_ports = dict(zip(NODES, free_ports(len(NODES)), strict=True))
+        for node_id, port in kafka_ports.items():
+            self._variables[f"QUORUMLOG_KAFKA_PORT_{node_id.upper()}"] = str(port)
         self._variables["QUORUMLOG_IMAGE"] = image
         self._variables.update(variables or {})
         for file in overrides:
             self._command += ["-f", str(file)]
         self.addresses = {node_id: f"127.0.0.1:{port}" for node_id, port in ports.items()}
         self.http_addresses = {node_id: f"127.0.0.1:{port}" for node_id, port in http_ports.items()}
+        self.kafka_addresses = {node_id: f"localhost:{port}" for node_id, port in kafka_ports.items()}
         self._observer = Observer(self.addresses)
 
     def __enter__(self) -> ComposeCluster:

@@ -35,6 +35,10 @@ tls:
   # An Issuer in this namespace that signs for this cluster alone. Empty: the chart makes one.
   issuer: ""
 
+# A listener for Kafka clients in the Kubernetes cluster, on port 9092.
+kafka:
+  enabled: false
+
 # For the Prometheus operator.
 serviceMonitor:
   enabled: false

@@ -17,6 +17,9 @@ spec:
         - port: grpc
         - port: http
         - port: wire
+        {{- if .Values.kafka.enabled }}
+        - port: kafka
+        {{- end }}
         {{- if include "quorumlog.loginPort" . }}
         - port: login
         {{- end }}

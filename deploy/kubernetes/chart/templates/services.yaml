@@ -26,6 +26,11 @@ spec:
     - name: wire
       port: 9653
       targetPort: wire
+    {{- if .Values.kafka.enabled }}
+    - name: kafka
+      port: 9092
+      targetPort: kafka
+    {{- end }}
     {{- with include "quorumlog.loginPort" . }}
     - name: login
       port: {{ . }}
@@ -55,6 +60,11 @@ spec:
     - name: wire
       port: 9653
       targetPort: wire
+    {{- if .Values.kafka.enabled }}
+    - name: kafka
+      port: 9092
+      targetPort: kafka
+    {{- end }}
     {{- with include "quorumlog.loginPort" . }}
     - name: login
       port: {{ . }}

@@ -90,6 +90,12 @@ spec:
               value: 0.0.0.0:9652
             - name: QUORUMLOG_WIRE__LISTEN
               value: 0.0.0.0:9653
+            {{- if .Values.kafka.enabled }}
+            - name: QUORUMLOG_KAFKA__LISTEN
+              value: 0.0.0.0:9092
+            - name: QUORUMLOG_KAFKA__ADVERTISED
+              value: $(QUORUMLOG_NODE_ID).{{ .Release.Name }}-headless.$(POD_NAMESPACE).svc:9092
+            {{- end }}
             {{- range $key, $value := .Values.settings }}
             - name: QUORUMLOG_{{ $key | upper | replace "." "__" }}
               {{- /* Helm reads every number as a float, and would print a large one as 1e+10. */}}
@@ -129,6 +135,10 @@ spec:
               containerPort: 9652
             - name: wire
               containerPort: 9653
+            {{- if .Values.kafka.enabled }}
+            - name: kafka
+              containerPort: 9092
+            {{- end }}
             {{- with include "quorumlog.loginPort" . }}
             - name: login
               containerPort: {{ . }}
