@@ -94,6 +94,9 @@ def test_the_page_has_a_row_for_each_package() -> None:
     assert {row.name for row in found["server"]} == (
         installed_by(REQUIREMENTS["server"]) - always - compression
     )
+    assert {row.name for row in found["kafka"]} == (
+        installed_by(REQUIREMENTS["kafka"]) - always - installed_by(REQUIREMENTS["server"])
+    )
     assert all(row.reason for section in found.values() for row in section)
 
 

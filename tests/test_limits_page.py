@@ -1,4 +1,4 @@
-"""docs/limits.md has the values that the code enforces."""
+"""docs/limits.md and docs/kafka.md have the values that the code enforces."""
 
 import pkgutil
 from pathlib import Path
@@ -28,10 +28,28 @@ ROWS = {
     "batches in a request": "proto.protocol:PRODUCE_BATCHES_MAX",
     "members of a cluster, including learners": "raft.engine.membership:MEMBERS_MAX",
 }
+KAFKA_ROWS = {
+    "request": "node.kafka.connection:FRAME_BYTES_MAX",
+    "array elements and tagged fields in a request": "node.kafka.codec.reader:ELEMENTS_MAX",
+    "records in a batch": "proto.kafka.records:RECORDS_MAX",
+    "uncompressed size of a batch that a node decodes": "proto.kafka.records:UNPACKED_BYTES_MAX",
+    "topic configs of a topic, as JSON": "node.machine.topics:KAFKA_CONFIGS_BYTES",
+    "metadata and assignments of a group's members": "node.service.group.classic.keeper:GROUP_BYTES_MAX",
+}
+
+
+def shown(constant):
+    value = pkgutil.resolve_name(f"quorumlog.{constant}")
+    return f"{value >> 20} MiB" if value >= 1 << 20 else f"{value:,}"
 
 
 @pytest.mark.parametrize("row", ROWS)
 def test_the_page_has_the_enforced_value(row):
     page = (Path(__file__).parents[1] / "docs/limits.md").read_text()
-    value = pkgutil.resolve_name(f"quorumlog.{ROWS[row]}")
-    assert f"| {row} | {f'{value >> 20} MiB' if value >= 1 << 20 else f'{value:,}'} |" in page
+    assert f"| {row} | {shown(ROWS[row])} |" in page
+
+
+@pytest.mark.parametrize("row", KAFKA_ROWS)
+def test_the_kafka_page_has_the_enforced_value(row):
+    page = (Path(__file__).parents[1] / "docs/kafka.md").read_text()
+    assert f"| {row} | {shown(KAFKA_ROWS[row])}" in page

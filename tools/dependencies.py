@@ -26,6 +26,7 @@ IMPORTED = {
     "grpcio-health-checking": "grpc_health.v1.health_pb2_grpc",
     "click": "click",
     "typing-extensions": "typing_extensions",
+    "cramjam": "cramjam",
     "lz4": "lz4.frame",
     "zstandard": "zstandard",
     "rich": "rich.console",
@@ -58,6 +59,8 @@ IMPORTED = {
     "uvicorn": "uvicorn.protocols.http.h11_impl",
     "h11": "h11",
     "prometheus-client": "prometheus_client",
+    "kio": "kio.serial",
+    "crc32c": "crc32c",
 }
 
 

@@ -1,6 +1,8 @@
 """The reference is complete, and the files that pages name exist."""
 
 import re
+import subprocess
+import sys
 
 import pytest
 
@@ -38,6 +40,13 @@ def test_every_setting_and_port_has_a_row():
     assert [key for key in [*SETTINGS, "log.sync"] if f"`{key}`" not in text] == []
     ports = text.partition("## Ports")[2]
     assert [key for key in SETTINGS if key.endswith(".listen") and f"| `{key}` |" not in ports] == []
+
+
+@pytest.mark.integration
+def test_the_kafka_page_has_the_keys_and_configs_that_are_served():
+    command = [sys.executable, TOP / "tools" / "generate_kafka.py", "--check"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.parametrize("page", [*pages(), TOP / "CONTRIBUTING.md"], ids=name_of)
