@@ -290,7 +290,7 @@ def _stale(reads: Iterable[Read], writes: Iterable[Write]) -> Iterator[Violation
     """A session read has applied its token, and shows every write up to it."""
     pairs: dict[Place, list[tuple[float, int]]] = defaultdict(list)
     for write in writes:
-        if write.outcome is Outcome.OK:
+        if write.outcome is Outcome.OK and write.raft_index:  # Kafka clients learn none
             pairs[write.place].append((write.raft_index, write.offset + write.count))
     marks = {place: _Marks(found) for place, found in pairs.items()}
     for read in reads:
@@ -341,7 +341,7 @@ def _elections(
             yield Violation("election", f"{sample.node} went from term {terms[sample.node]} to {sample.term}")
         terms[sample.node] = max(terms.get(sample.node, 0), sample.term)
     # A repeat carries the index of its first append, and the term that answered it.
-    acked = [one for one in writes if one.outcome is Outcome.OK and not one.duplicate]
+    acked = [one for one in writes if one.outcome is Outcome.OK and one.raft_index and not one.duplicate]
     by_index: dict[int, set[int]] = defaultdict(set)
     for write in acked:
         by_index[write.raft_index].add(write.raft_term)

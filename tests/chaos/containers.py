@@ -59,6 +59,7 @@ class Containers(Target):
             self.missing |= dict.fromkeys((*plan.WIPES, *plan.BIT_FLIPS), "volumes belong to root")
         self._project = ComposeCluster(engine, command, image, overrides=overrides, variables=variables)
         self.servers = self._project.addresses
+        self.kafka = self._project.kafka_addresses
         self.peers = {node: f"{node}:9651" for node in NODES}
         self.observer = Observer(self.servers)
         self._limited: list[str] = []

@@ -44,6 +44,11 @@ class Processes(Target):
         )
         self._running = ExitStack()
         self.servers = {node: self._cluster[node].client_address for node in self.nodes}
+        self.kafka = {
+            node: f"127.0.0.1:{port}" for node, port in zip(self.nodes, free_ports(count), strict=True)
+        }
+        for node, address in self.kafka.items():
+            self._cluster[node].environment["QUORUMLOG_KAFKA__LISTEN"] = address
         self.peers = relays
         self.observer = Observer(self.servers)
         self.missing = dict.fromkeys(plan.REORDERS, _IN_THIS_PROXY)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorumlog.client import Client, QuorumlogError
-from tests.chaos import checker, compaction, files, gaps, plan, teams
+from tests.chaos import checker, compaction, files, gaps, kafka_clients, plan, teams
 from tests.chaos.history import Held, History, Outcome, Place, Sample, load, runs_of, to_json
 from tests.chaos.nemesis import Nemesis
 from tests.chaos.target import Target
@@ -116,6 +116,11 @@ def roles(load: float) -> list[list[dict[str, Any]]]:
             {"role": "tasks", "rate": 20 * load},
             *({"role": "team", "name": name} for name in teams.TEAMS for _ in range(2)),
         ],
+        [
+            {"role": "kafka-produce", "name": "plainkafka", "rate": 10 * load, "compression": "none"},
+            {"role": "kafka-produce", "name": "packedkafka", "rate": 5 * load, "compression": "snappy"},
+            *({"role": "kafka-member", "name": f"{kafka_clients.GROUP}-{number}"} for number in range(2)),
+        ],
     ]
 
 
@@ -154,6 +159,7 @@ class Load:
         for number, ones in enumerate(roles(options.load)):
             config = {
                 "servers": dict(target.servers),
+                "kafka": list(target.kafka.values()),
                 "places": PLACES if number else PLACES[:1],
                 "finish_s": FINISH_S * UNIT_S,
                 "seed": options.seed * 100 + number,
@@ -256,11 +262,12 @@ class Run:
         self._history.held = list(self._read_all(paths))
         problems, compacted = compaction.check(self._target.servers, self._directory)
         self._problems += problems
-        self._compare_files()
         for path in paths:
             with path.open(encoding="utf-8") as lines:
                 for event in load(lines):
                     self._history.add(event)
+        self._read_as_kafka()
+        self._compare_files()
         report = Report(self._history, checker.check(self._history), self._problems, compacted)
         if not report.good:
             report.where = self._keep()
@@ -371,6 +378,12 @@ class Run:
         for node in self._target.nodes:
             for topic, partition in PLACES:
                 yield held(self._target.replica(node), node, topic, partition, newest)
+
+    def _read_as_kafka(self) -> None:
+        servers = list(self._target.kafka.values())
+        ends = {one.place: sum(run.count for run in one.runs) for one in self._history.held}
+        self._history.held += kafka_clients.held(servers, ends)
+        self._problems += kafka_clients.group_problems(servers, PLACES, self._history.reads)
 
     def _compare_files(self) -> None:
         """I7, when all have the same commit index, and there can be no more elections."""

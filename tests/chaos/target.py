@@ -25,6 +25,7 @@ class Target(ABC):
     name: str
     nodes: Sequence[str]
     servers: Mapping[str, str]  # node id -> address for clients
+    kafka: Mapping[str, str]  # node id -> address for Kafka clients
     peers: Mapping[str, str]  # node id -> address for peers
     kinds: Sequence[str]
     missing: Mapping[str, str]  # kind -> why not

@@ -26,7 +26,7 @@ import grpc.aio
 from quorumlog.client import AsyncClient
 from quorumlog.client.base.errors import ConnectionFailed, QuorumlogError
 from quorumlog.proto import batch, service_pb2, service_pb2_grpc
-from tests.chaos import compaction, teams
+from tests.chaos import compaction, kafka_clients, teams
 from tests.chaos.history import Event, Outcome, Place, Read, Write, runs_of, to_json, value_of
 from tests.support.tokens import raft_index_of, token_of
 
@@ -47,6 +47,7 @@ class Worker:
 
     def __init__(self, config: dict[str, Any], notes: TextIO) -> None:
         self.servers: dict[str, str] = config["servers"]  # node id -> address for clients
+        self.kafka: list[str] = config["kafka"]
         self.places: list[Place] = [(topic, partition) for topic, partition in config["places"]]
         self.finish_s: float = config["finish_s"]
         self.directory = Path(config["history"]).parent
@@ -435,6 +436,8 @@ ROLES: dict[str, Callable[[Worker, dict[str, Any]], Awaitable[None]]] = {
     "tasks": tasks,
     "keys": keys,
     "table": table,
+    "kafka-produce": kafka_clients.in_thread(kafka_clients.produce),
+    "kafka-member": kafka_clients.in_thread(kafka_clients.member),
 }
 
 
