@@ -23,7 +23,7 @@ from quorumlog.node.service.group.classic.subscriptions import (
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MIB
-from quorumlog.raft.base.errors import RaftError
+from quorumlog.raft.base.errors import OutcomeUnknown, RaftError
 
 logger = logging.getLogger(__name__)
 
@@ -124,20 +124,27 @@ class ClassicKeeper:
 
     async def _write(self, name: str, rebalancer: Rebalancer) -> None:
         """Replicate one change after the other, until the group's state agrees with its rebalancer."""
+        is_unsure = False  # a proposal that has timed out may still be applied
         while True:
             group, change = self._machine.groups.named(name), rebalancer.unsaved
             if group is None and change:  # deleted during its first rebalance: the next join creates it
                 rebalancer.not_saved(change, "rebalance_in_progress", self.now_s())
-            if group is None or (operation := _operation(group, rebalancer, self._machine.topics)) is None:
+            if group is None:
                 break
+            if (operation := _operation(group, rebalancer, self._machine.topics)) is None:
+                if not is_unsure:
+                    break
+                operation = _leaving(group, [])  # once this is applied, the earlier ones are too
             try:
                 await run_alone(self._raft_group, operation, PROPOSAL_S)
             except (Refusal, RaftError) as error:
                 logger.info("group %s: %s", name, error)
+                is_unsure |= isinstance(error, OutcomeUnknown)
                 if change:
                     rebalancer.not_saved(change, "coordinator_not_available", self.now_s())
                 await asyncio.sleep(_RETRY_S)
             else:
+                is_unsure = False
                 if change:
                     rebalancer.saved(change, self.now_s())
         del self._writers[name]
@@ -149,10 +156,12 @@ def _operation(group: Group, rebalancer: Rebalancer, topics: Topics) -> entry_pb
     if rebalancer.unsaved:
         return entry_pb2.Operation(sync_group=_sync(group, rebalancer, topics))
     gone = [each.member_id for each in group.members.values() if each.kafka_id not in rebalancer.members]
-    if not gone or not group.is_classic:
-        return None
+    return _leaving(group, gone) if gone and group.is_classic else None
+
+
+def _leaving(group: Group, member_ids: list[int]) -> entry_pb2.Operation:
     reason = "it has left, or its session has expired"
-    leaving = entry_pb2.LeaveGroup(group_id=group.group_id, member_ids=gone, reason=reason)
+    leaving = entry_pb2.LeaveGroup(group_id=group.group_id, member_ids=member_ids, reason=reason)
     return entry_pb2.Operation(leave_group=leaving)
 
 

@@ -302,7 +302,9 @@ class Rebalancer:
         if self.state is not State.PREPARING or now_s < self._gathers_until_s:
             return
         joined = [each for each in self.members.values() if each.on_join is not None]
-        if not joined or (len(joined) < len(self.members) and now_s < self._deadline_s):
+        absent = [each for each in self.members.values() if each.on_join is None]
+        # After the deadline, `tick` removes the absent members that are not static.
+        if not joined or any(now_s < self._deadline_s or not each.instance_id for each in absent):
             return
         self.state, self.generation, self.protocol = State.COMPLETING, self.generation + 1, self._vote()
         self._first_join_s = -math.inf
