@@ -136,6 +136,10 @@ class GroupOffsets(Part):
                 ownership.release(step.partition, context.stamp)
         if not commit.keep:
             self._groups.set_metadata((group.topics[s.topic_id], s.partition, s.metadata) for s in steps)
+        if commit.deletes and group.is_classic:  # or the whole topic would count as its lag
+            for topic_id in {step.topic_id for step in steps}:
+                if not any(group.topics[topic_id].offsets) and not any(group.topics[topic_id].owners):
+                    del group.topics[topic_id]
         group.has_committed = True
         if not group.members:
             group.emptied_ms = context.time_ms
