@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import socket
+import struct
 from contextlib import suppress
+from io import BytesIO
 from pathlib import Path
+from typing import Final
 
 from quorumlog.client import QuorumlogError
 from quorumlog.local.observer import SETTLED_S
 from quorumlog.testing.cluster import LocalCluster
+
+_LEAVE_GROUP: Final = 13
+_DESCRIBE_GROUPS: Final = 15
 
 
 class KafkaCluster(LocalCluster):
@@ -35,15 +42,58 @@ class KafkaCluster(LocalCluster):
         """Return the Kafka address of one node."""
         return self._nodes[node_id].addresses.kafka
 
+    def http_address(self, node_id: str) -> str:
+        """Return the address of one node's web page and metrics."""
+        return self._nodes[node_id].addresses.http
+
     def reset(self) -> None:
-        """Undo all faults, and delete all topics and all groups without members."""
+        """Undo all faults, and delete all topics and groups. A running consumer may keep its group."""
         super().reset()
+        for group in self._thread.run(self._groups_with_members()):
+            _remove_members(self.kafka_address(self.wait_leader()), group)
         self._thread.run(self._empty())
+
+    async def _groups_with_members(self) -> list[str]:
+        await self._caught_up(SETTLED_S)
+        return [group.name for group in await self._observing().client.list_groups() if group.members]
 
     async def _empty(self) -> None:
         client = self._observing().client
-        await self._caught_up(SETTLED_S)
         await self._delete([topic.name for topic in await client.list_topics()])
         for group in await client.list_groups():
-            with suppress(QuorumlogError):  # a consumer that was not closed stays until its session expires
+            with suppress(QuorumlogError):  # a consumer has joined again
                 await client.delete_group(group.name)
+
+
+def _remove_members(address: str, group: str) -> None:
+    """Remove the Kafka members of a group, or the next test would wait for their sessions to expire.
+
+    A static member does not leave when it is closed. The requests are built here, to need no client.
+    """
+    host, _, port = address.rpartition(":")
+    with (
+        socket.create_connection((host, int(port)), SETTLED_S) as connection,
+        connection.makefile("rb") as stream,
+    ):
+
+        def call(key: int, body: bytes) -> BytesIO:
+            header = struct.pack(">hhih", key, 0, 0, -1)  # version, correlation id, no client id
+            connection.sendall(_sized(header + body, 4))
+            return BytesIO(stream.read(int.from_bytes(stream.read(4))))
+
+        name = _sized(group.encode(), 2)
+        described = call(_DESCRIBE_GROUPS, struct.pack(">i", 1) + name)
+        described.read(10)  # correlation id, count of groups, error code
+        _fields(described, 2, 2, 2, 2)  # name, state, protocol type, protocol
+        for _member in range(int.from_bytes(described.read(4))):
+            member_id = _fields(described, 2, 2, 2, 4, 4)[0]  # then client id, host, metadata, assignment
+            call(_LEAVE_GROUP, name + _sized(member_id, 2))
+
+
+def _sized(data: bytes, width: int) -> bytes:
+    return len(data).to_bytes(width) + data
+
+
+def _fields(response: BytesIO, *widths: int) -> list[bytes]:
+    """Read fields that each begin with their length, in so many bytes."""
+    return [response.read(int.from_bytes(response.read(width))) for width in widths]
