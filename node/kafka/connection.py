@@ -3,7 +3,8 @@
     frame   size 4 | API key 2 | version 2 | correlation id 4 | client id | tags, if flexible | request
 
 Produce requests begin in order and overlap. Every other request runs alone. While a request cannot begin,
-nothing more is read, so a connection holds one waiting frame at most.
+nothing more is read, so a connection holds one waiting frame at most. A client with acks=0 may leave right
+after its last write, so its connection is drained: the requests that have arrived still run.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import ssl
 import struct
 from collections import deque
 from collections.abc import Coroutine
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
@@ -42,9 +44,8 @@ from quorumlog.raft.base.errors import RaftError
 logger = logging.getLogger(__name__)
 
 FRAME_BYTES_MAX: Final = 20 * MIB
-SMALL_BYTES: Final = (
-    64 * 1024
-)  # the largest frame before the sign-in; larger ones count against the node's cap
+# The largest frame before the sign-in. Larger ones count against the node's cap.
+SMALL_BYTES: Final = 64 * 1024
 _IN_THREAD_BYTES: Final = 8 * 1024  # of a request that a thread parses, and whose response it encodes
 _INLINE_ELEMENTS: Final = 4_096  # of a Produce request that the event loop parses
 _PIPELINED_MAX: Final = 128
@@ -79,11 +80,15 @@ class Office(Protocol):
 @dataclass(slots=True)
 class _Request:
     api: Api
+    version: int
     correlation: int
     size: int
     began_s: float
     has_tags: bool = False  # in its response's header
     response: list[bytes] | None = None  # empty: there is none to send
+
+    def __str__(self) -> str:
+        return f"{self.api.name} (key {self.api.key}), version {self.version}"
 
 
 class KafkaConnection(asyncio.Protocol):
@@ -108,6 +113,7 @@ class KafkaConnection(asyncio.Protocol):
         self._slots: list[ResponseSlot] = []  # of responses that the socket has not taken
         self._reserved: ResponseSlot | None = None
         self._is_full = self._is_paused = self._is_advancing = self._is_holding = False
+        self._skips_acks = self._is_draining = False
 
     # asyncio.Protocol
 
@@ -131,14 +137,16 @@ class KafkaConnection(asyncio.Protocol):
         self._buffer += data
         self._advance()
 
+    def eof_received(self) -> None:
+        """See asyncio."""
+        self._is_draining = self._skips_acks and not self._is_full
+
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio. Writes that were proposed may still be applied."""
-        if self.task is not None:
-            self.task.cancel()
-        self._cancel_timer()
-        self._buffer = bytearray()
-        self._release()
-        self._office.leave(self)
+        if self._is_draining:
+            self._advance()
+        else:
+            self._end()
 
     def pause_writing(self) -> None:
         """See asyncio: a client that reads no responses may send no requests."""
@@ -180,6 +188,23 @@ class KafkaConnection(asyncio.Protocol):
                 level, "Kafka client %r at %s is disconnected: %s", self._client_id[:100], self.peer, why
             )
             self.transport.close()
+        elif self._is_draining:
+            self._end()
+
+    def abort(self) -> None:
+        """End the connection now, also one that is being drained."""
+        self.transport.abort()
+        if self._is_draining:
+            self._end()
+
+    def _end(self) -> None:
+        self._is_draining = False
+        if self.task is not None:
+            self.task.cancel()
+        self._cancel_timer()
+        self._buffer = bytearray()
+        self._release()
+        self._office.leave(self)
 
     # Requests.
 
@@ -195,6 +220,8 @@ class KafkaConnection(asyncio.Protocol):
             return
         finally:
             self._is_advancing = False
+        if self._is_draining and not waits and self.task is None:
+            self._end()
         if self.transport.is_closing():
             return
         # With a small backlog it reads on: only then does it see that the client has gone.
@@ -211,7 +238,7 @@ class KafkaConnection(asyncio.Protocol):
     def _begin_all(self) -> bool:
         """Return whether a whole frame has to wait."""
         buffer = self._buffer
-        while len(buffer) >= _SIZE.size and not self.transport.is_closing():
+        while len(buffer) >= _SIZE.size and (self._is_draining or not self.transport.is_closing()):
             (size,) = _SIZE.unpack_from(buffer)
             if not _HEADER.size <= size <= (most := SMALL_BYTES if self.is_stranger else FRAME_BYTES_MAX):
                 raise BadRequest(f"a frame has {_HEADER.size} to {most} bytes, got {size}")
@@ -219,7 +246,7 @@ class KafkaConnection(asyncio.Protocol):
             if len(buffer) < _SIZE.size + _HEADER.size:
                 break
             key, version, correlation = _HEADER.unpack_from(buffer, _SIZE.size)
-            api = _api(key, version)
+            api = self._api(key, version)
             if len(buffer) < end:
                 break
             if self.task is not None or self._is_full or self._debts:
@@ -229,12 +256,30 @@ class KafkaConnection(asyncio.Protocol):
             with memoryview(buffer) as view:
                 frame = bytes(view[_SIZE.size : end])
             del buffer[:end]
-            self._requests.append(request := _Request(api, correlation, size, perf_counter()))
-            self._begin(request, version, Cursor(frame, _HEADER.size))
+            self._requests.append(request := _Request(api, version, correlation, size, perf_counter()))
+            try:
+                self._begin(request, Cursor(frame, _HEADER.size))
+            except BadRequest as error:
+                raise BadRequest(f"{request}: {error}") from None
         return False
 
-    def _begin(self, request: _Request, version: int, cursor: Cursor) -> None:
-        api = request.api
+    def _api(self, key: int, version: int) -> Api:
+        """Return the API of the next request, if it can be answered. Raises BadRequest."""
+        api = APIS.get(key)
+        if api is None:
+            problem = f"API key {key}, version {version}, is not served"
+        else:
+            lowest = PRODUCE_LOWEST_SERVED if api is PRODUCE else api.lowest
+            if lowest <= version and (version <= api.highest or api is API_VERSIONS):
+                return api
+            problem = f"{api.name} (key {key}): expected version {lowest} to {api.highest}, got {version}"
+        with suppress(BadRequest):  # for the log, if it has arrived
+            cursor = Cursor(bytes(self._buffer[:SMALL_BYTES]), _SIZE.size + _HEADER.size)
+            self._client_id = cursor.string(is_flexible=False) or ""
+        raise BadRequest(problem)
+
+    def _begin(self, request: _Request, cursor: Cursor) -> None:
+        api, version = request.api, request.version
         self._client_id = cursor.string(is_flexible=False) or ""
         if api is API_VERSIONS and version > api.highest:  # in a version that every client reads
             refusal = {"error_code": ErrorCode.unsupported_version, "api_keys": [versions_of(api)]}
@@ -250,7 +295,7 @@ class KafkaConnection(asyncio.Protocol):
             return
         start, cursor.elements_max = cursor.at, _INLINE_ELEMENTS
         try:
-            production = Production(call, reader_of(kind)(cursor), partial(self._produced, request))
+            production = self._production(request, call, reader_of(kind)(cursor))
         except BadRequest:  # or too large to parse here
             self._start(self._produce_slowly(request, call, kind, Cursor(cursor.data, start)))
             return
@@ -261,7 +306,7 @@ class KafkaConnection(asyncio.Protocol):
         caller: Caller = ANYONE
         if api.method is not None:
             if self.is_stranger:
-                raise BadRequest(f"{api.name} needs a client certificate, or SASL first")
+                raise BadRequest("it needs a client certificate, or SASL first")
             caller = self._office.caller(api.method, self.sasl.user or self._certificate, self.peer)
         owner = caller.identity.name if caller.identity is not None else self.peer
         response_class = message_class(api.name, version, "Response")
@@ -279,7 +324,7 @@ class KafkaConnection(asyncio.Protocol):
         if not task.cancelled() and (error := task.exception()) is not None:
             if not isinstance(error, BadRequest | Refusal | RaftError):
                 logger.error("unexpected error in a Kafka request", exc_info=error)
-            self.close(f"{self._requests[-1].api.name if self._requests else 'a request'}: {error}")
+            self.close(f"{self._requests[-1] if self._requests else 'a request'}: {error}")
         self._advance()
 
     async def _parsed(self, kind: Any, cursor: Cursor) -> Fields:
@@ -308,7 +353,11 @@ class KafkaConnection(asyncio.Protocol):
             self._office.signed_in(self)
 
     async def _produce_slowly(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
-        await Production(call, await self._parsed(kind, cursor), partial(self._produced, request)).begin()
+        await self._production(request, call, await self._parsed(kind, cursor)).begin()
+
+    def _production(self, request: _Request, call: KafkaCall, fields: Fields) -> Production:
+        self._skips_acks = fields["acks"] == 0
+        return Production(call, fields, partial(self._produced, request))
 
     # Responses.
 
@@ -327,14 +376,14 @@ class KafkaConnection(asyncio.Protocol):
             if pieces and not self.transport.is_closing():
                 self._send(done, pieces)
             durations[f"Kafka{done.api.name}", "OK"].add(perf_counter() - done.began_s)
+        if self._reserved is not None:
+            self._reserved.release()
+            self._reserved = None
 
     def _send(self, request: _Request, pieces: list[bytes]) -> None:
         tags = b"\x00" if request.has_tags else b""
         size = _SIZE.size + len(tags) + sum(map(len, pieces))
         self.transport.write(b"".join([_RESPONSE_HEADER.pack(size, request.correlation), tags, *pieces]))
-        if self._reserved is not None:
-            self._reserved.release()
-            self._reserved = None
         if self._is_full:
             self._slots.append(slot := self._context.budget.hold(size))
             slot.sent_to(lambda: self.peer)
@@ -364,14 +413,3 @@ class KafkaConnection(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-
-
-def _api(key: int, version: int) -> Api:
-    """Return the API of a request that can be answered. Raises BadRequest."""
-    api = APIS.get(key)
-    if api is None:
-        raise BadRequest(f"API key {key}, version {version}, is not served")
-    lowest = PRODUCE_LOWEST_SERVED if api is PRODUCE else api.lowest
-    if version < lowest or (version > api.highest and api is not API_VERSIONS):
-        raise BadRequest(f"{api.name} (key {key}): expected version {lowest} to {api.highest}, got {version}")
-    return api

@@ -98,13 +98,13 @@ class KafkaFront:
                 connection.transport.close()
             await asyncio.sleep(_LOOK_S)
         for connection in list(self._connections):
-            connection.transport.abort()
+            connection.abort()
 
     def cut(self, peer: str) -> bool:
         """End a connection; return whether it is one of these. In any thread."""
         found = [each for each in list(self._connections) if each.peer == peer]
         for connection in found:
-            self._loop.call_soon_threadsafe(connection.transport.abort)
+            self._loop.call_soon_threadsafe(connection.abort)
         return bool(found)
 
     # Office
@@ -159,7 +159,7 @@ class KafkaFront:
 
     def _drop(self, connection: KafkaConnection) -> None:
         self.leave(connection)
-        connection.transport.abort()
+        connection.abort()
 
     def _warn(self, why: str) -> None:
         if self._loop.time() >= self._warned_s + _WARN_S:

@@ -15,6 +15,7 @@ import io
 import itertools
 import socket
 import struct
+import time
 from collections import deque
 from datetime import timedelta
 from functools import cache
@@ -308,3 +309,48 @@ def records_of(partition):
 
 def values_of(partition):
     return [record.value for record in records_of(partition)]
+
+
+def filled(kind, values):
+    """Return the fields of a request with one item in every array; `values`: by field name, at any depth."""
+    fields = {}
+    for field in dataclasses.fields(kind):
+        if field.name in values:
+            fields[field.name] = values[field.name]
+        elif inner := struct_of(field):
+            fields[field.name] = [filled(inner, values)] if is_array(field) else filled(inner, values)
+        elif is_array(field):
+            fields[field.name] = [_ZEROS.get(field.metadata["kafka_type"], 0)]
+    return fields
+
+
+def leaves(entity):
+    """Yield every field of a response that is no struct, at any depth, with its value."""
+    for field in dataclasses.fields(entity):
+        value = getattr(entity, field.name)
+        if struct_of(field) is None or value is None:
+            yield field, value
+        else:
+            for each in value if is_array(field) else [value]:
+                yield from leaves(each)
+
+
+def errors_of(response):
+    """Return the names of the errors in a response, at any depth."""
+    return {value.name for field, value in leaves(response) if field.name.endswith("error_code") and value}
+
+
+def roles(cluster):
+    """Return the leader's node id and a follower's, once every node knows the leader."""
+    leader = cluster.wait_leader()
+    cluster.wait_caught_up()
+    return leader, next(each for each in cluster.node_ids if each != leader)
+
+
+def eventually(look):
+    """Return the first true result of a function."""
+    deadline_s = time.monotonic() + TIMEOUT_S
+    while not (found := look()):
+        assert time.monotonic() < deadline_s, "it did not happen in time"
+        time.sleep(0.02)
+    return found

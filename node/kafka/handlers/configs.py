@@ -31,18 +31,17 @@ _TOPIC, _BROKER = 2, 4  # resource types
 _SET_FOR_TOPIC, _STATIC, _DEFAULT = 1, 4, 5  # sources
 _SET, _DELETE, _APPEND, _SUBTRACT = range(4)
 _ENTRIES_MAX: Final = 200_000  # of a response; each is a dictionary until it is encoded
+_DEFAULT_ENTRIES: Final[dict[str, Fields]] = {  # shared by all responses
+    name: {"name": name, "value": config.default, "config_source": _DEFAULT, "config_type": config.kind}
+    for name, config in CONFIGS.items()
+}
 
 
 def config_entries(configs: Mapping[str, str]) -> list[Fields]:
     """Return every topic config with its value and source; `configs`: those that are set."""
     return [
-        {
-            "name": name,
-            "value": configs.get(name, config.default),
-            "config_source": _SET_FOR_TOPIC if name in configs else _DEFAULT,
-            "config_type": config.kind,
-        }
-        for name, config in CONFIGS.items()
+        entry | {"value": configs[name], "config_source": _SET_FOR_TOPIC} if name in configs else entry
+        for name, entry in _DEFAULT_ENTRIES.items()
     ]
 
 
@@ -107,10 +106,8 @@ async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
         else:
             raise KafkaError(ErrorCode.invalid_request, "only topics and this broker have configs")
         entries = [each for each in entries if not keys or each["name"] in keys]
-        for each in entries if request["include_synonyms"] else ():
-            each["synonyms"] = [
-                {"name": each["name"], "value": each["value"], "source": each["config_source"]}
-            ]
+        if request["include_synonyms"]:
+            entries = [each | {"synonyms": [each | {"source": each["config_source"]}]} for each in entries]
         room -= len(entries)
         await asyncio.sleep(0)
         return {"configs": entries}

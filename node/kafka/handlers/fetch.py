@@ -11,7 +11,9 @@ from quorumlog.node.kafka import batches
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec import writer
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
+from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.leadership import rests_on_state
 from quorumlog.node.raft_group.reader import MAX_BATCHES, MAX_BYTES, Place, Selection
 from quorumlog.node.raft_group.refusal import shutting_down
@@ -48,6 +50,8 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
     """Return the batches at some offsets; wait until there are `min_bytes` of them, or the time is over."""
     if request.get("session_id") and request["session_epoch"] > 0:
         return _response(call, [], [], -1, ErrorCode.fetch_session_id_not_found)
+    if (count := sum(len(topic["partitions"]) for topic in request["topics"])) > MAX_PARTITIONS:
+        raise BadRequest(f"a cluster has at most {MAX_PARTITIONS} partitions, got {count}")
     wanted = [
         _Wanted(topic, each["partition"], each["fetch_offset"], max(0, each["partition_max_bytes"]))
         for topic in request["topics"]
@@ -147,7 +151,7 @@ def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: int) -
             size += selected.size
             rows += len(selected.located) + 1
         else:
-            is_ready = True
+            is_ready, rows = True, rows + 1  # this bounds the lookups for a full response
     return is_ready or size >= min_bytes
 
 

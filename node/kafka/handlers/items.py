@@ -43,14 +43,19 @@ async def by_partition(
 
 
 class Confirmed:
-    """Makes the reads of one request linearizable, with one round trip for all its items."""
+    """Makes the reads of one request linearizable, with one round trip for all its items.
+
+    Each item calls it, so it also yields to the event loop during a long request.
+    """
 
     def __init__(self, call: KafkaCall) -> None:
         self._call = call
         self._is_confirmed: bool | None = None
+        self._slices = Slices()
 
     async def __call__(self) -> None:
         """Raise NotConfirmed unless this node has everything that was acknowledged before the request."""
+        await self._slices.spend(_ITEM_US)
         if self._is_confirmed is None:
             self._is_confirmed = await self._call.context.brokers.confirm()
         if not self._is_confirmed:

@@ -34,13 +34,15 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
     is_confirmed = await call.context.brokers.confirm()
     asked = request["topics"]
     found: list[Topic | Fields] = []
+    slices = Slices()
     if asked is None or (call.version == 0 and not asked):
         found += call.visible_topics()
     else:
         creates = call.context.kafka.auto_create_topics and request.get("allow_auto_topic_creation", True)
         for name, topic_id in dict.fromkeys((each["name"], each.get("topic_id", _NO_ID)) for each in asked):
             found.append(await _find(call, name, topic_id, is_confirmed=is_confirmed, creates=creates))
-    view, kind, slices, encoded = call.view, fields_of(call.response_class)["topics"].struct, Slices(), []
+            await slices.spend(_TOPIC_US)
+    view, kind, encoded = call.view, fields_of(call.response_class)["topics"].struct, []
     for each in found:
         if isinstance(each, Topic):
             with_operations = request.get("include_topic_authorized_operations")

@@ -17,11 +17,12 @@ from quorumlog.node.kafka.brokers import Broker
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec import writer
 from quorumlog.node.kafka.codec.errors import CLUSTER, PARTITIONS, ErrorCode, KafkaError, failure
+from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.topic_configs import BATCH_BYTES
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.machine.result import Appended
-from quorumlog.node.machine.topics import Topic
+from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.raft_group.leadership import not_leader, rests_on_state
 from quorumlog.node.raft_group.proposals import results_of
 from quorumlog.node.raft_group.refusal import Refusal
@@ -60,6 +61,8 @@ class Production:
         self._given = [
             (topic["name"], each) for topic in request["topic_data"] for each in topic["partition_data"]
         ]
+        if len(self._given) > MAX_PARTITIONS:  # even their errors would stall the event loop
+            raise BadRequest(f"a cluster has at most {MAX_PARTITIONS} partitions, got {len(self._given)}")
         self._size = sum(len(each["records"]) for _, each in self._given)
         self._outcomes: list[_Outcome] = []
         self._left = 0
@@ -100,7 +103,7 @@ class Production:
         try:
             if self._request["acks"] not in (-1, 0, 1):
                 raise KafkaError(ErrorCode.invalid_required_acks)
-            if self._request["transactional_id"] is not None:
+            if self._request["transactional_id"]:
                 raise KafkaError(ErrorCode.transactional_id_authorization_failed, NO_TRANSACTIONS)
             if len(self._given) > MAX_BATCHES:
                 raise KafkaError(ErrorCode.invalid_request, f"a request has at most {MAX_BATCHES} batches")
@@ -140,6 +143,8 @@ class Production:
         timeout_ms = self._request["timeout"]
         timeout_s = timeout_ms / 1000 if timeout_ms > 0 else call.context.config.limits.produce_timeout_s
         call.charge(WRITING, self._size)
+        for _, each in self._given:  # these views keep the whole frame, which no limit counts any more
+            del each["records"]
         self._left = len(self._outcomes) + 1
         for position, append in enumerate(self._outcomes):
             if not isinstance(append, AppendRequest):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Iterable
 from typing import Final
@@ -19,6 +20,7 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 
 _DEFAULT: Final = -1  # partitions or replication factor
+_CREATIONS_MAX: Final = 10_000  # in a request; the response lists all configs of each
 _END: Final = -1  # an offset in DeleteRecords
 
 pb = service_pb2
@@ -29,6 +31,9 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
     repeated, confirmed = _repeated(request["topics"]), Confirmed(call)
 
     async def create(topic: Fields) -> Fields:
+        await asyncio.sleep(0)
+        if len(request["topics"]) > _CREATIONS_MAX:
+            raise KafkaError(ErrorCode.policy_violation, f"a request creates at most {_CREATIONS_MAX} topics")
         name, configs = topic["name"], given_configs(topic["configs"])
         call.caller.require(name)
         _check_once(name, repeated)
@@ -123,10 +128,11 @@ async def create_partitions(call: KafkaCall, request: Fields) -> Fields:
             raise KafkaError(
                 ErrorCode.invalid_replica_assignment, "expected one assignment for each new partition"
             )
+        if topic.settings.key_guards:
+            problem = f"topic {topic.name} has key guards: more partitions would move its keys"
+            raise KafkaError(ErrorCode.invalid_request, problem)
         if not request["validate_only"]:
-            growth = pb.AddPartitionsRequest(
-                name=topic.name, partitions=count, force=not topic.settings.key_guards
-            )
+            growth = pb.AddPartitionsRequest(name=topic.name, partitions=count, force=True)
             await call.native(Method.ADD_PARTITIONS, growth, pb.TopicResponse)
 
     topics = {each["name"]: each for each in request["topics"]}
