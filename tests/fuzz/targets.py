@@ -13,12 +13,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quorumlog.node.config.data_directory import COMPLETE, DirectoryRefused, Identity
+from quorumlog.node.kafka import batches as kafka_batches
+from quorumlog.node.kafka.apis import APIS, PRODUCE, PRODUCE_LOWEST_SERVED
+from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
+from quorumlog.node.kafka.codec.schema import message_class
 from quorumlog.node.peers.forwarding import decode_caller
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import parse
 from quorumlog.proto import batch_pb2, entry_pb2, error_details, service_pb2
 from quorumlog.proto.batch import (
     BatchError,
+    ParsedBatch,
     Record,
     check_batch_header,
     decode_batch,
@@ -28,6 +33,7 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.proto.entry import BadEntry, command_fragment, entry_parts, parse_entry
 from quorumlog.proto.identity import BadIdentity, identify
+from quorumlog.proto.kafka import records as kafka_records
 from quorumlog.proto.peer_pb2 import AppendEntries, Hello, PeerMessage
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.token import BadToken, Token
@@ -68,11 +74,17 @@ from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.state import decode_state, encode_state
 from quorumlog.storage.view import ActiveView, BatchRow, SealedView
 from quorumlog.storage.watermark import ReadSlots, encode_slot
+from tests.kafka import wire as kafka_wire
 
 MIB = 1024 * 1024
 IDENTITY = LogIdentity(b"fuzzed cluster!!", 0)
 _SUM = struct.Struct("<I")
 _TOKEN = Token.of(b"b" * 16, {0: 1000, 7: 2**40})
+_KAFKA_REQUESTS = [
+    (api.name, version)
+    for api in APIS.values()
+    for version in range(PRODUCE_LOWEST_SERVED if api is PRODUCE else api.lowest, api.highest + 1)
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +184,25 @@ def _messages() -> list[bytes]:
     return [b"".join(map(bytes, encode(*each))) for each in ((hello, []), (append, [_frames()]))]
 
 
+def _kafka_requests() -> list[bytes]:
+    """One for each version of each API key. The first byte says which."""
+    samples = []
+    for number, (api, version) in enumerate(_KAFKA_REQUESTS):
+        reader_of(message_class(api, version, "Request"))  # now, so that the import counts as no allocation
+        values = {"name": "name", "records": b"records"}
+        fields = kafka_wire.filled(kafka_wire.message_class(api, version, "Request"), values)
+        samples.append(bytes((number,)) + kafka_wire.body(api, version, **fields))
+    return samples
+
+
+def _kafka_batches() -> list[bytes]:
+    records = [kafka_wire.Record(b"value" * 9, b"key", 1000, (("h", b"1"), ("h", None))), None, b""]
+    samples = [kafka_wire.batch(*records, codec=codec, producer=(7, 0, 0)) for codec in range(5)]
+    block = samples[2][kafka_records.PREFIX.size + kafka_records.HEAD.size :]
+    xerial = b"\x82SNAPPY\x00" + struct.pack(">iii", 1, 1, len(block)) + block
+    return [*samples, kafka_wire.batch(*records, attributes=2, packed=xerial)]
+
+
 # Sums in the right places.
 
 
@@ -219,6 +250,11 @@ def _seal_index(raw: bytearray) -> None:
         fields[7] = crc32c(bytes(raw[INDEX_HEADER_BYTES:]))
         INDEX_HEADER.pack_into(raw, 0, *fields)
         _seal_at(INDEX_HEADER.size)(raw)
+
+
+def _seal_kafka_batch(raw: bytearray) -> None:
+    if len(raw) >= (start := kafka_records.PREFIX.size):
+        raw[:start] = kafka_records.prefix(0, len(raw) - start, crc32c(bytes(raw[start:])))
 
 
 # Decoders.
@@ -304,6 +340,18 @@ def _requests(raw: bytes) -> object:
     return parse(kind, raw)
 
 
+def _read_kafka_request(raw: bytes) -> object:
+    api, version = _KAFKA_REQUESTS[raw[0] % len(_KAFKA_REQUESTS) if raw else 0]
+    return reader_of(message_class(api, version, "Request"))(Cursor(raw, 1))
+
+
+def _decode_kafka_batch(raw: bytes) -> object:
+    """What the listener accepts, native readers decode, and redaction thins."""
+    header, body = kafka_batches.checked(memoryview(raw), BATCH_BYTES_MAX)
+    ParsedBatch(header, body)
+    return decode_batch(header, body).records(), kafka_records.thin(body, [0])
+
+
 TARGETS = {
     target.name: target
     for target in (
@@ -324,6 +372,11 @@ TARGETS = {
         Target("stranger", _decode_stranger, (WireError,), _messages(), _seal_message),
         Target("batch", _decode_batch, (BatchError, BadEntry), _batches(), _true_header, 4 * BATCH_BYTES_MAX),
         Target("sent_batch", _check_sent_batch, (BatchError, BadEntry), _batches(), _true_header),
+        Target("kafka_request", _read_kafka_request, (BadRequest,), _kafka_requests(), allocates=2 * MIB),
+        Target(
+            "kafka_batch", _decode_kafka_batch, (BatchError,), _kafka_batches(), _seal_kafka_batch,
+            2 * kafka_records.UNPACKED_BYTES_MAX,
+        ),
         Target("entry", parse_entry, (BadEntry,), [_entry()]),
         Target("request", _requests, (Refusal,), [service_pb2.ProduceRequest(
             batches=[service_pb2.TopicBatch(topic="t", body=b"b")]).SerializeToString()]),
