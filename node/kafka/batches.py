@@ -81,25 +81,28 @@ def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_by
     Raises BatchError if the first batch is columnar and cannot be decoded.
     """
     pieces: list[bytes] = []
-    position, room = offset, min(max_bytes, _TRANSLATED_BYTES)  # the client's position afterwards
+    position, room = offset, _TRANSLATED_BYTES  # the client's position afterwards
     for row, body in batches:
         if row.encoding == ENCODING_KAFKA:
             if row.count < row.span and is_end and row is batches[-1][0]:
                 row, body = _ending_at_last_record(row, body)
+            max_bytes -= records.PREFIX.size + len(body)
+            if pieces and max_bytes < 0:
+                return pieces
             if row.next_offset > position:
                 pieces += records.prefix(row.base_offset, len(body), row.body_crc), body
                 position = row.next_offset
             continue
         try:
-            base, end, body, is_whole = _translated(row, body, position, room)
+            base, end, body, is_whole = _translated(row, body, position, min(room, max_bytes))
         except BatchError:
             if pieces:
                 return pieces
             raise
         if body:
             pieces += records.prefix(base, len(body), crc32c(body)), body
-            position, room = end, room - len(body)
-        if not is_whole or (room <= 0 and row is not batches[-1][0]):
+            position, room, max_bytes = end, room - len(body), max_bytes - records.PREFIX.size - len(body)
+        if not is_whole or (min(room, max_bytes) <= 0 and row is not batches[-1][0]):
             return pieces
     if position < next_offset and (is_end or not pieces):
         marker = records.commit_marker()

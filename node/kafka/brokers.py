@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import math
+import struct
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -18,7 +19,9 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.status import Role
 
-_BIRTH_BYTES: Final = 8  # of a topic's id; the rest is its number
+_TOPIC_ID: Final = struct.Struct(">qQ")  # not the birth id: a new cluster has topics before it has that
+# After a failover the old leader is still listed: librdkafka loses a second if it goes in the same response.
+_LISTED_S: Final = 10.0
 
 
 class Broker(NamedTuple):
@@ -44,12 +47,13 @@ class Brokers:
     """Nodes may have several listeners; a client is told those of the position that it has connected to."""
 
     def __init__(self, raft_group: RaftGroup, config: KafkaConfig) -> None:
-        self.addresses = [str(each.advertised) for each in config.endpoints]  # of this node
+        self.addresses = config.advertised  # of this node
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._rack = config.rack
         self._last_leader = self._consensus.node_id
         self._leaderless_s = asyncio.get_running_loop().time()  # since when; inf: a leader is known
+        self._elected_s = -math.inf
         self._consensus.on_role.append(self._on_role)
 
     @property
@@ -87,9 +91,12 @@ class Brokers:
         consensus = self._consensus
         members, peers = consensus.members, consensus.peers
         found = {consensus.node_id: _broker(self.number, self.addresses, listener, self._rack)}
+        # One that is down is left out, unless this node itself may be the one that is cut off.
+        lists_all = (
+            consensus.leader_id is None or asyncio.get_running_loop().time() < self._elected_s + _LISTED_S
+        )
         for name, peer in peers.items():
-            # One that is down is left out, unless this node itself may be the one that is cut off.
-            if peer.connected or name == self._last_leader or consensus.leader_id is None:
+            if peer.connected or name == self._last_leader or lists_all:
                 addresses = peer.kafka_addresses.split(",")
                 found[name] = _broker(members[name].number, addresses, listener, peer.kafka_rack)
         brokers = {name: each for name, each in sorted(found.items()) if each is not None}
@@ -109,25 +116,23 @@ class Brokers:
             tuple(sorted({*in_sync, leader.node_id})),
         )
 
-    def topic_id(self, topic_id: int) -> bytes:
-        """Return a topic's id in Kafka's 16 bytes."""
-        return self._birth + topic_id.to_bytes(16 - _BIRTH_BYTES, "big")
-
-    def topic_with_id(self, topic_id: bytes) -> Topic | None:
+    def topic_with_id(self, given: bytes) -> Topic | None:
         """Return the topic that a Kafka id stands for."""
-        if not topic_id.startswith(self._birth):
-            return None
-        return self._raft_group.machine.topics.with_id(int.from_bytes(topic_id[_BIRTH_BYTES:], "big"))
-
-    @property
-    def _birth(self) -> bytes:
-        return self._raft_group.machine.birth_id[:_BIRTH_BYTES].ljust(_BIRTH_BYTES, b"\x00")
+        created_ms, number = _TOPIC_ID.unpack(given)
+        topic = self._raft_group.machine.topics.with_id(number)
+        return topic if topic is not None and topic.created_ms == created_ms else None
 
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
         if leader_id is not None:
             self._last_leader, self._leaderless_s = leader_id, math.inf
+            self._elected_s = asyncio.get_running_loop().time()
         else:
             self._leaderless_s = min(self._leaderless_s, asyncio.get_running_loop().time())
+
+
+def topic_id_of(topic: Topic | service_pb2.TopicDescription) -> bytes:
+    """Return a topic's id in Kafka's 16 bytes. A client takes any change of it for a new topic."""
+    return _TOPIC_ID.pack(topic.created_ms, topic.topic_id)
 
 
 def _broker(number: int, addresses: list[str], listener: int, rack: str) -> Broker | None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
@@ -40,6 +41,7 @@ class Context:
     budget: ResponseBudget
     brokers: Brokers
     time_index: TimeIndex
+    altering: asyncio.Lock = field(default_factory=asyncio.Lock)  # a topic's configs
 
 
 class Client(Protocol):

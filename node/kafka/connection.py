@@ -48,6 +48,7 @@ FRAME_BYTES_MAX: Final = 20 * MIB
 SMALL_BYTES: Final = 64 * 1024
 _IN_THREAD_BYTES: Final = 8 * 1024  # of a request that a thread parses, and whose response it encodes
 _INLINE_ELEMENTS: Final = 4_096  # of a Produce request that the event loop parses
+_PIECE_BYTES: Final = 4 * 1024  # a response whose pieces are larger on average is sent without joining them
 _PIPELINED_MAX: Final = 128
 _SIGN_IN_S: Final = 10.0
 _THROTTLE_LOOK_S: Final = 1.0  # the quota may change meanwhile
@@ -383,7 +384,11 @@ class KafkaConnection(asyncio.Protocol):
     def _send(self, request: _Request, pieces: list[bytes]) -> None:
         tags = b"\x00" if request.has_tags else b""
         size = _SIZE.size + len(tags) + sum(map(len, pieces))
-        self.transport.write(b"".join([_RESPONSE_HEADER.pack(size, request.correlation), tags, *pieces]))
+        pieces = [_RESPONSE_HEADER.pack(size, request.correlation), tags, *pieces]
+        if size > len(pieces) * _PIECE_BYTES:
+            self.transport.writelines(pieces)
+        else:
+            self.transport.write(b"".join(pieces))
         if self._is_full:
             self._slots.append(slot := self._context.budget.hold(size))
             slot.sent_to(lambda: self.peer)

@@ -7,6 +7,7 @@ from uuid import uuid4
 import pytest
 from kio.schema.errors import ErrorCode
 
+from quorumlog.testing.kafka import KafkaCluster
 from tests.kafka.wire import (
     BROKER_RESOURCE,
     EARLIEST,
@@ -18,6 +19,7 @@ from tests.kafka.wire import (
     pairs,
     roles,
 )
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 
@@ -289,3 +291,11 @@ def test_every_node_describes_the_same_cluster(quorumlog_kafka_cluster):
         described.add((response.cluster_id, response.controller_id, len(quorum.current_voters)))
     ((cluster_id, _, voters),) = described
     assert (len(cluster_id), voters) == (22, 3)
+
+
+def test_a_topic_keeps_the_id_that_it_got_in_the_first_moment_of_its_cluster(tmp_path):
+    with KafkaCluster(tmp_path) as cluster, Wire(cluster.kafka_address(cluster.wait_leader())) as wire:
+        wire.create("early")
+        first = wire.describe("early").topic_id
+        eventually(lambda: wire.call("Metadata", 12, topics=[]).cluster_id, "the cluster has its id")
+        assert wire.describe("early").topic_id == first

@@ -106,6 +106,9 @@ def test_a_compacted_topic_needs_decodable_records_with_keys(wire):
     keyed = Record(b"v", b"k")
     for refused in (batch(b"v"), batch(keyed, b"v", codec=1), batch(keyed, packed=b"no records")):
         assert wire.produce("c", refused).error_code == ErrorCode.invalid_record
+    for version in (8, 9):
+        refused = wire.produce("c", batch(b"v", keyed, b"v"), version=version)
+        assert [each.batch_index for each in refused.record_errors] == [0, 2]
     assert wire.produce("c", batch(keyed, Record(None, b""))).base_offset == 0
 
 

@@ -56,7 +56,9 @@ def given_configs(given: list[Fields]) -> dict[str, str]:
 def _broker_entries(call: KafkaCall) -> list[Fields]:
     """Return the broker configs that tools look for. They describe the node, and cannot be set."""
     kafka, replicas = call.context.kafka, len(call.view.replicas)
+    protocol = "PLAINTEXT" if call.context.config.tls is None else "SSL"
     configs = {
+        "advertised.listeners": (LIST, ",".join(f"{protocol}://{each}" for each in kafka.advertised)),
         "auto.create.topics.enable": (BOOLEAN, str(kafka.auto_create_topics).lower()),
         "broker.id": (INT, call.context.brokers.number),
         "broker.rack": (STRING, kafka.rack),
@@ -151,19 +153,18 @@ def _changed(configs: dict[str, str], changes: list[Fields]) -> dict[str, str]:
 async def _alter(
     call: KafkaCall, request: Fields, change: Callable[[dict[str, str], list[Fields]], dict[str, str]]
 ) -> Fields:
-    confirmed = Confirmed(call)
-
     async def alter(resource: Fields) -> None:
         if resource["resource_type"] != _TOPIC:
             raise KafkaError(
                 ErrorCode.invalid_request, "only topics can be configured; see `quorumlog cluster config`"
             )
-        await confirmed()
-        topic = call.topic(resource["resource_name"])
-        settings = changes_for(change(configs_of(topic.settings), resource["configs"]), topic.settings)
-        if not request["validate_only"]:
-            configuring = service_pb2.ConfigureTopicRequest(name=topic.name, settings=settings)
-            await call.native(Method.CONFIGURE_TOPIC, configuring, service_pb2.TopicResponse)
+        async with call.context.altering:  # it reads, then writes; clients send these to the leader
+            await Confirmed(call)()
+            topic = call.topic(resource["resource_name"])
+            settings = changes_for(change(configs_of(topic.settings), resource["configs"]), topic.settings)
+            if not request["validate_only"]:
+                configuring = service_pb2.ConfigureTopicRequest(name=topic.name, settings=settings)
+                await call.native(Method.CONFIGURE_TOPIC, configuring, service_pb2.TopicResponse)
 
     return {"responses": [await outcome(alter(each), ADMIN, **_names(each)) for each in request["resources"]]}
 

@@ -15,13 +15,12 @@ from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.leadership import rests_on_state
-from quorumlog.node.raft_group.reader import MAX_BATCHES, MAX_BYTES, Place, Selection
+from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Selection
 from quorumlog.node.raft_group.refusal import shutting_down
 from quorumlog.node.service.fetch import MAX_WAIT_S
 from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import READING
 from quorumlog.proto.batch import BatchError
-from quorumlog.proto.kafka.records import PREFIX
 from quorumlog.raft.base.errors import NotConfirmed
 
 _ROWS_MAX: Final = 2_048  # in a response
@@ -141,7 +140,7 @@ def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: int) -
                 continue
             call.caller.require(place.topic.name)  # it may have lost the right while it waited
             most = min(each.max_bytes, room - size)
-            selected = reader.select(place, each.offset, max(0, most - _overhead(most)))
+            selected = reader.select(place, each.offset, max(0, most))
         except Exception as error:  # noqa: BLE001 - as above
             each.error, is_ready = error, True
             continue
@@ -153,11 +152,6 @@ def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: int) -
         else:
             is_ready, rows = True, rows + 1  # this bounds the lookups for a full response
     return is_ready or size >= min_bytes
-
-
-def _overhead(most: int) -> int:
-    """Return the room to leave for the prefixes of the batches: one is at most half of its body."""
-    return min(most // 3, MAX_BATCHES * PREFIX.size)
 
 
 async def _read(call: KafkaCall, wanted: list[_Wanted], room: int) -> None:

@@ -6,7 +6,7 @@ import struct
 from functools import lru_cache
 from typing import Any, Final
 
-from quorumlog.node.kafka.brokers import View
+from quorumlog.node.kafka.brokers import View, topic_id_of
 from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields, fields_of
@@ -47,7 +47,7 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
         if isinstance(each, Topic):
             with_operations = request.get("include_topic_authorized_operations")
             operations = topic_operations(call.caller, each.name) if with_operations else NOT_REQUESTED
-            topic_id, count = call.context.brokers.topic_id(each.topic_id), len(each.partitions)
+            topic_id, count = topic_id_of(each), len(each.partitions)
             encoded.append(_encoded(kind, each.name, topic_id, count, is_audit_topic(each), operations, view))
         else:
             encoded.append(encode(kind, each))
@@ -118,7 +118,7 @@ def _cluster(call: KafkaCall, request: Fields, view: View) -> Fields:
     return {
         "throttle_time": call.throttled_ms,
         "brokers": [{"broker_id": each.node_id, **each._asdict()} for each in view.brokers],
-        "cluster_id": call.context.brokers.cluster_id,
+        "cluster_id": call.context.brokers.cluster_id or None,
         "controller_id": view.leader.node_id,
         "cluster_authorized_operations": cluster_operations(call.caller)
         if with_operations
@@ -157,7 +157,7 @@ async def describe_topic_partitions(call: KafkaCall, request: Fields) -> Fields:
         topics.append(
             {
                 "name": name,
-                "topic_id": call.context.brokers.topic_id(topic.topic_id),
+                "topic_id": topic_id_of(topic),
                 "is_internal": is_audit_topic(topic),
                 "partitions": [_partition(number, view) for number in numbers],
                 "topic_authorized_operations": topic_operations(call.caller, name),

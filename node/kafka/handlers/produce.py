@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeAlias, TypeGuard
 
@@ -41,11 +41,20 @@ from quorumlog.raft.base.proposal import Committed
 NO_TRANSACTIONS: Final = "quorumlog does not serve Kafka transactions: do not set transactional.id"
 
 _QUICK_BATCHES: Final = 64  # that are checked without yielding to the event loop
+_RECORD_ERRORS_MAX: Final = 1_000
 _CHECK_US: Final = 30
 _RESULT: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
 _INT32, _INT64, _PAIR = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">ii")
 
 _Outcome: TypeAlias = AppendRequest | Committed | Exception  # an AppendRequest: it is yet to be proposed
+
+
+class _WithoutKeys(BadBatch):
+    """The response names the records, so that a client can tell them from the others in their batch."""
+
+    def __init__(self, topic: str, keys: Sequence[bytes | None]) -> None:
+        super().__init__(f"topic {topic} is compacted: every record needs a key")
+        self.positions = [position for position, key in enumerate(keys) if key is None][:_RECORD_ERRORS_MAX]
 
 
 class Production:
@@ -127,7 +136,7 @@ class Production:
             )
             keys = parsed.keys(0, header.count) or [None] * header.count
             if settings.is_compacted and None in keys:
-                raise BadBatch(f"topic {append.topic.name} is compacted: every record needs a key")
+                return _WithoutKeys(append.topic.name, keys)
             if settings.max_record_bytes:
                 await BatchContents(parsed, slices).check_record_sizes(settings.max_record_bytes)
             if settings.key_guards and header.count <= KEY_HASHES_MAX:
@@ -185,12 +194,16 @@ class Production:
                 writer.length(len(topic["partition_data"]), is_flexible),
             )
             for each, result in zip(topic["partition_data"], remaining, strict=False):
-                code, offset, start, message, tags = 0, -1, -1, None, end
+                code, offset, start, message, tags, invalid = 0, -1, -1, None, end, ()
                 if isinstance(result, int):
                     offset = result
                     start = known.partitions[each["index"]].start_offset if _has(known, each["index"]) else 0
                 else:
-                    code, message = result["error_code"], result["error_message"]
+                    code, message, invalid = (
+                        result["error_code"],
+                        result["error_message"],
+                        result.get("invalid", ()),
+                    )
                     if code == ErrorCode.not_leader_or_follower and version >= 10:
                         view = view or call.view
                         tags = writer.tags({0: _PAIR.pack(view.leader.node_id, view.epoch) + end})
@@ -198,7 +211,11 @@ class Production:
                 if version >= 5:
                     pieces.append(_INT64.pack(start))
                 if version >= 8:
-                    pieces += writer.length(0, is_flexible), writer.string(message, is_flexible), tags
+                    pieces.append(writer.length(len(invalid), is_flexible))
+                    pieces += [
+                        _INT32.pack(each) + writer.string(message, is_flexible) + end for each in invalid
+                    ]
+                    pieces += writer.string(message, is_flexible), tags
             pieces.append(end)
         pieces += _INT32.pack(call.throttled_ms), end if view is None else endpoint_tags(view.leader)
         return b"".join(pieces)
@@ -231,7 +248,9 @@ def _result(outcome: _Outcome) -> int | Fields:
         assert isinstance(appended, Appended), f"the result of an append is not {appended!r}"
         return appended.base_offset
     assert isinstance(outcome, Exception), "every batch has its outcome"
-    return failure(outcome, PARTITIONS)
+    return failure(outcome, PARTITIONS) | {
+        "invalid": outcome.positions if isinstance(outcome, _WithoutKeys) else ()
+    }
 
 
 async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:

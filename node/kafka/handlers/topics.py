@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
+from quorumlog.node.kafka.brokers import topic_id_of
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import ADMIN, PARTITIONS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
@@ -52,7 +53,7 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
                 raise Refusal.of(refused)
             return entry
         created = await call.native(Method.CREATE_TOPIC, creation, pb.TopicResponse)
-        return entry | {"topic_id": call.context.brokers.topic_id(created.topic.topic_id)}
+        return entry | {"topic_id": topic_id_of(created.topic)}
 
     topics = {each["name"]: each for each in request["topics"]}
     return {"topics": [await outcome(create(each), ADMIN, name=name) for name, each in topics.items()]}
@@ -98,12 +99,12 @@ async def delete_topics(call: KafkaCall, request: Fields) -> Fields:
     async def delete(name: str | None, topic_id: bytes | None) -> Fields:
         await confirmed()
         if name is None:
-            if (found := brokers.topic_with_id(topic_id or b"")) is None:
+            if (found := brokers.topic_with_id(topic_id or bytes(16))) is None:
                 raise KafkaError(ErrorCode.unknown_topic_id)
             name = found.name
         deletion = pb.DeleteTopicRequest(name=call.topic(name).name)
         deleted = await call.native(Method.DELETE_TOPIC, deletion, pb.TopicResponse)
-        return {"name": name, "topic_id": brokers.topic_id(deleted.topic.topic_id)}
+        return {"name": name, "topic_id": topic_id_of(deleted.topic)}
 
     asked = [(each["name"], each["topic_id"]) for each in request.get("topics", ())]
     asked += [(name, None) for name in request.get("topic_names", ())]

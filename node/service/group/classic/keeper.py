@@ -60,6 +60,7 @@ class ClassicKeeper:
         """Return the rebalancer of a group; after changing it, call `changed` at once. Raises NotLeader."""
         now_s, found = self.now_s(), self._rebalancers.get(name)
         if found is not None:
+            self._tick(name, found, now_s)  # no request sees a session that has expired
             return found
         group = self._machine.groups.named(name)
         return Rebalancer() if group is None else Rebalancer.of(group, now_s)
@@ -108,10 +109,14 @@ class ClassicKeeper:
                 await self._awake.wait(self._awake.count)
             now_s = clock()
             for name, rebalancer in [each for each in self._rebalancers.items() if each[1].next_s <= now_s]:
-                before = len(rebalancer.members)
-                rebalancer.tick(now_s)
-                if len(rebalancer.members) < before or rebalancer.is_idle:
-                    self.changed(name, rebalancer)
+                self._tick(name, rebalancer, now_s)
+
+    def _tick(self, name: str, rebalancer: Rebalancer, now_s: float) -> None:
+        if rebalancer.next_s <= now_s:
+            before = len(rebalancer.members)
+            rebalancer.tick(now_s)
+            if len(rebalancer.members) < before or rebalancer.is_idle:
+                self.changed(name, rebalancer)
 
     def resign(self) -> None:
         """See Duty."""
