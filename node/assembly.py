@@ -139,7 +139,7 @@ def _listeners(config: Config) -> dict[str, str]:
         name: str(each.advertised) for name, each in endpoints.items() if each and each.advertised.port
     }
     if config.kafka is not None:
-        listeners["kafka"] = ",".join(str(each.advertised) for each in config.kafka.endpoints)
+        listeners["kafka"] = ",".join(config.kafka.advertised)
         listeners["kafka.rack"] = config.kafka.rack
     return listeners
 

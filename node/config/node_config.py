@@ -84,6 +84,11 @@ class KafkaConfig:
     auto_create_topics: bool
     default_partitions: int
 
+    @property
+    def advertised(self) -> list[str]:
+        """The addresses that clients are told."""
+        return [str(each.advertised) for each in self.endpoints]
+
 
 @dataclass(frozen=True, slots=True)
 class RaftConfig:

@@ -82,7 +82,7 @@ class GroupViews:
         partitions: list[Json] = []
         async for topic in paced(summary["topics"]):
             part = await self._describe(name, topic["name"], viewer)
-            partitions += [_partition(each, labels) for each in part.partitions]
+            partitions += [_partition(each, labels, group.is_classic) for each in part.partitions]
         details = {
             "positions": heapq.nlargest(PARTITIONS_MAX, partitions, key=lambda each: each["lag"]),
             "consumers": [
@@ -129,14 +129,15 @@ class GroupViews:
         return summary
 
 
-def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str]) -> Json:
+def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str], is_classic: bool) -> Json:
     offset = each.offset if each.HasField("offset") else None
+    lag = max(0, each.end - max(each.start, offset or 0) - each.done)
     return {
         "topic": each.topic,
         "partition": each.partition,
         "offset": offset,
         "end": each.end,
-        "lag": max(0, each.end - max(each.start, offset or 0) - each.done),
+        "lag": 0 if is_classic and offset is None else lag,  # as Group.lag
         "waiting_since_ms": each.waiting_since_ms,
         "member": labels.get(each.member_id, ""),
     }

@@ -109,6 +109,7 @@ class Statuses:
             not_voting=self._consensus.why_not_voting or "",
             http_address=self.http_address,
             wire_address=self.wire_address,
+            kafka_addresses=self._config.kafka.advertised if self._config.kafka is not None else (),
             fsync_count=sum(syncs.counts),
             fsync_p50_us=round(syncs.quantile_s(0.5) * 1e6),
             fsync_p99_us=round(syncs.quantile_s(0.99) * 1e6),

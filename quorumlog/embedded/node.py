@@ -42,7 +42,18 @@ NODE_ID = "n1"
 # Nothing listens there; it has the form of an address because nodes and clients speak of each other by those.
 ADDRESS = Address("in-process", 1)
 # The settings of `quorumlog serve` that make no sense within a program.
-_NOT_HERE = ("client.", "http.", "kafka.", "tls.", "peers", "authorization.", "logging.", "cluster", "node_id", "data")
+_NOT_HERE = (
+    "client.",
+    "http.",
+    "kafka.",
+    "tls.",
+    "peers",
+    "authorization.",
+    "logging.",
+    "cluster",
+    "node_id",
+    "data",
+)
 
 # The system's errors about a path, rather than a disk.
 _BY_ERRNO: Final[Mapping[int, type[errors.QuorumlogError]]] = {

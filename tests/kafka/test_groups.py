@@ -382,13 +382,13 @@ def test_offsets_are_deleted_only_in_topics_without_subscribers_and_take_their_l
     assert unknown.error_code == ErrorCode.group_id_not_found
     assert (member.committed(), member.committed(topic=former)) == (2, OFFSET_INVALID)
     group = scene.client.describe_group(GROUP)
-    assert ({each.topic for each in group.partitions}, group.lag) == ({scene.topic}, 18)
+    assert ({each.topic for each in group.partitions}, group.lag) == ({scene.topic}, 3)
 
 
 def test_an_offset_beyond_the_end_is_kept_and_the_consumer_resets_by_its_own_setting(scene):
     wanted = ConsumerGroupTopicPartitions(GROUP, [TopicPartition(scene.topic, 0, 1_000)])
     scene.admin.alter_consumer_group_offsets([wanted])[GROUP].result(TIMEOUT_S)
-    assert (scene.offsets(), scene.client.describe_group(GROUP).lag) == ({0: 1_000}, 15)
+    assert (scene.offsets(), scene.client.describe_group(GROUP).lag) == ({0: 1_000}, 0)
     member = scene.member()
     scene.until(lambda: len(member.read) == 20, "the consumer starts at the earliest offset")
     assert member.committed() == 1_000
@@ -485,19 +485,18 @@ def test_the_cli_the_web_page_and_the_metrics_show_a_kafka_group(scene):
     member = scene.member(client_id="billing")
     scene.split(member)
     member.commit(2)
-    ((name, _kind, *counts),) = table("list")
-    assert (name, counts) == (GROUP, ["1", "4", "18"])
+    assert table("list") == [[GROUP, "kafka", "1", "4", "3"]]  # only committed partitions have a lag
     rows = table("describe", GROUP)
     assert rows[0][:5] == [scene.topic, "0", "2", "5", "3"]
     assert [row[-1] for row in rows] == ["billing@127.0.0.1"] * 4
 
     address = scene.cluster.http_address(scene.cluster.wait_leader())
     view = fetch(address, f"/group?name={GROUP}").json
-    assert (view["members"], view["partitions"], view["lag"]) == (1, 4, 18)
+    assert (view["members"], view["partitions"], view["lag"]) == (1, 4, 3)
     assert {each["member"] for each in view["positions"]} == {"billing@127.0.0.1"}
     metrics = fetch(address, "/metrics").text
     assert re.search(rf'group_members{{.*group="{GROUP}".*}} 1\b', metrics)
-    assert re.search(rf'group_lag_records{{.*topic="{scene.topic}".*}} 18\b', metrics)
+    assert re.search(rf'group_lag_records{{.*topic="{scene.topic}".*}} 3\b', metrics)
 
 
 def test_the_fixture_deletes_a_group_whose_members_have_not_left(quorumlog_kafka):

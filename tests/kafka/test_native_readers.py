@@ -2,6 +2,7 @@
 
 import json
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from confluent_kafka import Consumer, Producer
@@ -51,7 +52,7 @@ def test_every_release_reads_kafka_batches(quorumlog_kafka, commit):
         assert found.pop("reverse") == written[::-1]
         assert sorted(found.pop("queue")) == sorted(written)
         assert found.pop("table") == dict(written)
-        assert found.pop("group") == "ordered"
+        assert found.pop("group") == ("kafka" if commit is None else "ordered")
 
 
 @pytest.mark.parametrize("commit", ["35a39b7", None])
@@ -71,3 +72,13 @@ def test_a_backup_of_any_release_restores_kafka_batches_and_offsets(quorumlog_ka
     with quorumlog.open(tmp_path / "log") as log, log.consumer(topic, end="latest") as restored:
         assert [[each.key.decode(), each.value.decode()] for each in restored] == written
         assert [each.offset for each in log.describe_group("kafka").partitions] == [1]
+
+
+def test_the_record_browser_shows_a_kafka_record_with_its_codec(quorumlog_kafka):
+    topic = quorumlog_kafka.topic()
+    written = fill(quorumlog_kafka, topic)
+    (node,) = quorumlog_kafka.client().status().nodes
+    with urlopen(f"http://{node.http_address}/topics/{topic}/records/0/110", timeout=WAIT_S) as response:
+        record = json.load(response)
+    assert (record["encoding"], record["codec"]) == ("kafka", "snappy")
+    assert record["value"]["size"] == len(written[110][1])

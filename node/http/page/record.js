@@ -83,6 +83,7 @@ function details(topic, record) {
       ["Position", link({ topic, partition, offset }, `partition ${partition}, offset ${offset}`)],
       ["Appended", instant(record.append_time_ms)],
       ["Producer's time", instant(record.time_ms)],
+      record.encoding === "kafka" && ["Batch", `Kafka, compression: ${record.codec}`],
       ["Key", record.key ? inline(record.key) : "none"],
       ...headers.map(([name, value]) => [["Header ", make("code", name)], inline(value)]),
       headers.length < record.header_count && ["More headers", count(record.header_count - headers.length)],

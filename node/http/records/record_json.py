@@ -7,7 +7,9 @@ import codecs
 import re
 from typing import Any, Final
 
-from quorumlog.proto.batch import Record
+from quorumlog.proto import service_pb2
+from quorumlog.proto.batch import ENCODING_KAFKA, Record
+from quorumlog.proto.kafka import compression, records
 
 FULL_VALUE_BYTES: Final = 1024 * 1024
 _FULL_KEY_BYTES: Final = 4096  # and of a header's value
@@ -49,6 +51,14 @@ def in_full(partition: int, offset: int, record: Record) -> Json:
             for name, value in record.headers[:_FULL_HEADERS]
         ],
     }
+
+
+def origin_of(batch: service_pb2.FetchedBatch) -> Json:
+    """Return the encoding and codec of a decoded batch from a Kafka producer; nothing for a native one."""
+    if batch.header.encoding != ENCODING_KAFKA:
+        return {}
+    codec = records.head_of(batch.body).attributes & records.CODEC_BITS
+    return {"encoding": "kafka", "codec": compression.NAMES[codec]}
 
 
 def preview(data: bytes | None, limit: int) -> Json | None:

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from quorumlog.node.http.pace import Pace
 from quorumlog.node.http.records.record_filter import RecordFilter
+from quorumlog.node.http.records.record_json import origin_of
 from quorumlog.node.http.records.walk import Walk, end_of
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchColumns, BatchError, Record, decode_batch
@@ -75,7 +76,7 @@ class Scan:
         except BatchError:  # a node stores bodies without looking into them
             self.unreadable += batch.header.count
         else:
-            base, deltas = batch.base_offset, columns.offset_deltas
+            base, deltas, origin = batch.base_offset, columns.offset_deltas, origin_of(batch)
             first = bisect_left(deltas, walk.place.partition.start_offset - base)
             at = max(first, bisect_left(deltas, walk.position - base))
             for index in reversed(range(first, at)) if walk.backwards else range(at, len(deltas)):
@@ -84,7 +85,7 @@ class Scan:
                 self.scanned += 1
                 if self._wanted.matches(record):
                     shown = self._show(walk.place.number, offset, record)
-                    self.records.append({**shown, "append_time_ms": batch.append_time_ms})
+                    self.records.append({**shown, "append_time_ms": batch.append_time_ms, **origin})
                 if self._is_over():
                     return
                 if self._pace.is_due:

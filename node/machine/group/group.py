@@ -110,6 +110,8 @@ class Group:
             max(0, each.next_offset - max(each.start_offset, offset or 0))  # a classic group's may be outside
             for each, offset in zip(topic.partitions, offsets, strict=True)
         ]
+        if self.is_classic:  # without a commit, only the consumer knows where it began
+            return [lag if stored else 0 for lag, stored in zip(lags, ownership.offsets, strict=True)]
         for partition, settled in ownership.settled.items():
             lags[partition] -= settled.done_count
         return lags

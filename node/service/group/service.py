@@ -148,7 +148,8 @@ class GroupService:
             for partition, (start, end) in enumerate(bounds):
                 each = response.partitions.add(topic=topic.name, partition=partition, start=start, end=end)
                 _describe_offset(each, ownership, most)
-                each.waiting_since_ms = self._appended_ms(topic, each)
+                if each.HasField("offset") or not group.is_classic:  # as Group.lag
+                    each.waiting_since_ms = self._appended_ms(topic, each)
                 await slices.spend(_DESCRIBE_US)
         _hide_topics(response, call.caller)
         return response.SerializeToString()

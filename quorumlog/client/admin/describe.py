@@ -204,6 +204,7 @@ class NodeStatus:
     key_ids: tuple[str, ...] = ()  #: The encryption keys that the node has.
     key_id: str = ""  #: The key for new records; empty if they are not encrypted.
     topics_to_rewrite: int = 0  #: How many topics may still have records under an older key.
+    kafka_addresses: tuple[str, ...] = ()  #: The advertised addresses for Kafka clients, if it serves them.
 
 
 @dataclass(frozen=True, slots=True)
@@ -316,6 +317,7 @@ def node_status(message: service_pb2.NodeStatus) -> NodeStatus:
         members=members_of(message.members),
         not_voting=message.not_voting,
         http_address=message.http_address,
+        kafka_addresses=tuple(message.kafka_addresses),
         clock_ms=message.clock_ms,
         disk_free_bytes=message.disk_free_bytes,
         disk_total_bytes=message.disk_total_bytes,

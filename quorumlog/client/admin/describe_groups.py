@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal, TypeAlias, get_args
 
 from quorumlog.client.base import errors
@@ -17,7 +17,7 @@ from quorumlog.proto.delays import PREFIX, READY
 from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS, MAX_ATTEMPTS
 
 Assignor: TypeAlias = Literal["sticky", "range"]
-GroupKind: TypeAlias = Literal["ordered", "queue"]
+GroupKind: TypeAlias = Literal["ordered", "queue", "kafka"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,11 +69,12 @@ class GroupPartition:
     failed: int = 0  #: The number of failed jobs that are being retried.
     stuck: int = 0  #: How many of those have used all attempts, in a queue without a dead-letter topic.
     waiting_since_ms: int = 0  #: The append time of the oldest unprocessed record; 0 if there is none.
+    has_lag: bool = True  #: False if a Kafka group has no offset: only its consumer knows where it began.
 
     @property
     def lag(self) -> int:
         """The number of unprocessed records."""
-        return max(0, self.end - max(self.start, self.offset or 0) - self.done)
+        return max(0, self.end - max(self.start, self.offset or 0) - self.done) if self.has_lag else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +150,12 @@ def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
         ),
         members=tuple(map(_member_of, message.members)),
         partitions=tuple(
-            _partition_of(each) for each in message.partitions if not _is_lane(each.topic, each.partition)
+            replace(
+                _partition_of(each),
+                has_lag=each.HasField("offset") or message.kind != entry_pb2.GROUP_CLASSIC,
+            )
+            for each in message.partitions
+            if not _is_lane(each.topic, each.partition)
         ),
         events=tuple(
             GroupEvent(
@@ -163,10 +169,17 @@ def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
             )
             for each in message.events
         ),
-        kind="queue" if message.kind == entry_pb2.GROUP_QUEUE else "ordered",
+        kind=kind_of(message.kind),
         queue=_queue_of(message) if message.kind == entry_pb2.GROUP_QUEUE else None,
         stall_ms=message.settings.stall_ms,
     )
+
+
+def kind_of(kind: int) -> GroupKind:
+    """Return the name of a group's kind."""
+    if kind == entry_pb2.GROUP_CLASSIC:
+        return "kafka"
+    return "queue" if kind == entry_pb2.GROUP_QUEUE else "ordered"
 
 
 def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:

@@ -8,11 +8,11 @@ from typing import Any, Literal
 from quorumlog.client.admin.describe_groups import (
     Assignor,
     Group,
-    GroupKind,
     GroupSummary,
     change_queue,
     changed_settings,
     group_of,
+    kind_of,
     wire_offsets,
 )
 from quorumlog.client.base import arguments, errors
@@ -185,5 +185,5 @@ class AsyncGroupAdmin(Surface):
 
 
 def _summary(each: service_pb2.GroupSummary) -> GroupSummary:
-    kind: GroupKind = "queue" if each.kind == entry_pb2.GROUP_QUEUE else "ordered"
+    kind = kind_of(each.kind)
     return GroupSummary(each.name, each.members, each.partitions, each.lag, kind)

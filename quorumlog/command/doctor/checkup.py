@@ -27,6 +27,7 @@ DISK_PART_MIN, DISK_BYTES_FAILED = 0.1, 256 * 1024 * 1024  # with less, the next
 CERTIFICATE_S_MIN, CERTIFICATE_S_FAILED = 14 * 86_400, 86_400
 FILES_PART_MAX = 0.8
 
+_KAFKA_LEVEL = 3
 _TOO_OLD = "the node's version does not report it"
 
 
@@ -83,6 +84,7 @@ class Evidence:
     speaks_tls: bool
     certificate_expires_ms: int = 0  # of the client's certificate; 0: there is none
     largest: tuple[tuple[str, int], ...] = ()  # topics and their bytes, if a disk has little room
+    closed_ports: frozenset[str] = frozenset()  # Kafka addresses that this machine cannot connect to
 
     @property
     def nodes(self) -> tuple[NodeStatus, ...]:
@@ -108,6 +110,7 @@ def examine(evidence: Evidence) -> list[Check]:
         checks += _node(evidence, evidence.status, node)
     checks += _versions(evidence)
     checks += _feature_level(evidence, evidence.status)
+    checks += _kafka(evidence, evidence.status)
     checks += _encryption(evidence)
     return [*checks, *_own_certificate(evidence)]
 
@@ -207,6 +210,27 @@ def _feature_level(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]
         found = f"the log has level {status.feature_level}, and all nodes support level {supported}"
         advice = "to use the newer features, run `quorumlog cluster upgrade`; it rules out a downgrade"
         yield Check("feature level", "", "warning", found, advice)
+
+
+def _kafka(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
+    """Kafka clients write to the leader only, at the address that it advertises."""
+    nodes = [node for node in evidence.nodes if node.reachable]
+    if not any(node.kafka_addresses for node in nodes):
+        return
+    if 0 < status.feature_level < _KAFKA_LEVEL:
+        found = f"the listener closes every connection: the log has feature level {status.feature_level}"
+        yield Check("kafka", "", "failed", found, "run `quorumlog cluster upgrade`")
+    for node in nodes:
+        usable = [each for each in node.kafka_addresses if each not in evidence.closed_ports]
+        if not node.kafka_addresses:
+            found = "has no Kafka listener: Kafka clients cannot write while it leads"
+            yield Check("kafka", node.node_id, "failed", found, "set kafka.listen on every node")
+        elif not usable:
+            found = f"advertises {', '.join(node.kafka_addresses)}, which this machine cannot connect to"
+            advice = "set kafka.advertised to an address that Kafka clients can reach"
+            yield Check("kafka", node.node_id, "warning", found, advice)
+        else:
+            yield Check("kafka", node.node_id, "ok", f"listens at {usable[0]}")
 
 
 # One node

@@ -50,6 +50,7 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         http=tuple(answers),
         speaks_tls=tls is not None,
         certificate_expires_ms=_expires_ms(tls) if tls is not None and tls.cert else 0,
+        closed_ports=await _closed([each for node in nodes for each in node.kafka_addresses]),
         largest=await _largest(addresses, tls) if is_scarce else (),
     )
 
@@ -116,6 +117,24 @@ async def _status(link: Link, probes: Iterable[Probe]) -> ClusterStatus | None:
             continue
         return cluster_status(answer)
     return None
+
+
+async def _closed(addresses: list[str]) -> frozenset[str]:
+    """Return the addresses that take no TCP connection from this machine."""
+
+    async def is_open(address: str) -> bool:
+        host, _, port = address.rpartition(":")
+        try:
+            _, writer = await asyncio.wait_for(
+                asyncio.open_connection(host.strip("[]"), int(port)), _ANSWER_S
+            )
+        except (OSError, ValueError):  # TimeoutError is an OSError
+            return False
+        writer.transport.abort()
+        return True
+
+    found = await asyncio.gather(*map(is_open, addresses))
+    return frozenset(address for address, opens in zip(addresses, found, strict=True) if not opens)
 
 
 def _ready(node: NodeStatus, tls: Tls | None) -> HttpProbe:
