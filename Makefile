@@ -54,6 +54,7 @@ help:
 	@echo 'make model [RUNS=2000] [SEED=N]   check retention, compaction, redaction, keys and backups against a model'
 	@echo 'make workers [PROGRAMS=2000] [FROM=0]   run generated worker programs; none may lose, repeat or stall'
 	@echo 'make test-languages              run the example clients in Go, Rust and Node, and grpcurl'
+	@echo 'make test-kafka-suites           run the integration tests of kafka-python, and sarama and Quix Streams'
 	@echo 'make release [BASE=image]        build sdist, wheel, image, SBOM and checksums in dist/; publishes nothing'
 	@echo 'make format | lint | types | imports | generated | proto | sync | monitoring | coverage | clean'
 
@@ -195,6 +196,7 @@ generated: setup
 	@$(BIN)/python tools/generate_monitoring.py --check
 	@$(BIN)/python tools/generate_kubernetes.py --check
 	@$(BIN)/python tools/generate_performance.py --check
+	@$(BIN)/python tools/generate_kafka.py --check
 
 proto: setup
 	@$(BIN)/python tools/generate_proto.py
@@ -210,6 +212,11 @@ monitoring: setup
 # docs/how-to/languages.md as printed. A language whose tools are missing is skipped.
 test-languages: setup
 	@QUORUMLOG_TEST_LANGUAGES=1 $(BIN)/python -m pytest tests/cluster/test_languages.py $(PYTEST_ARGS)
+
+# Other people's Kafka clients and tests, which are downloaded into build/; docs/testing.md says what they need.
+.PHONY: test-kafka-suites
+test-kafka-suites: setup
+	@QUORUMLOG_TEST_KAFKA_SUITES=1 $(BIN)/python -m pytest tests/kafka/suites $(PYTEST_ARGS)
 
 .venv-release/.installed: tools/release/requirements.txt
 	@$(PYTHON) tools/make_venv.py $(@D)

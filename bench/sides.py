@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 import grpc.aio
 
 from quorumlog.client import AsyncClient
-from quorumlog.local.addresses import free_addresses
+from quorumlog.local.addresses import free_addresses, with_kafka
 from quorumlog.local.cluster import ProcessCluster
 from quorumlog.local.observer import ClusterObserver
 from quorumlog.local.process import NodeProcess
@@ -140,11 +140,17 @@ def log_stub(channel: grpc.aio.Channel) -> Any:
 
 @asynccontextmanager
 async def our_side(
-    directory: Path, count: int = 3, settings: Settings = USUAL, *, tls: bool = False, wire: bool = True
+    directory: Path,
+    count: int = 3,
+    settings: Settings = USUAL,
+    *,
+    tls: bool = False,
+    wire: bool = True,
+    kafka: bool = False,
 ) -> AsyncIterator[Ours]:
     """Start nodes, wait until they follow a leader, and stop them at the end. `wire`: offer the fast wire."""
     addresses = [each if wire else replace(each, wire="") for each in free_addresses(count)]
-    cluster = ProcessCluster(directory, addresses, tls=tls)
+    cluster = ProcessCluster(directory, with_kafka(addresses) if kafka else addresses, tls=tls)
     for node in cluster:
         node.environment = environment_of(settings)
     async with (
