@@ -22,6 +22,7 @@ from quorumlog.client.base.errors import TopicExists
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import decode_batch
+from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.keyring import NO_KEYS, Keyring
 from quorumlog.storage.view import BatchRow
@@ -92,7 +93,7 @@ class TopicRestorer:
     async def _write(self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]) -> int:
         """Write the records after those that are `there`; return how many the topic has then."""
         counts = dict.fromkeys(there, 0)
-        async with self._client.producer() as producer:
+        async with self._client.producer(max_record_size=BATCH_BYTES_MAX) as producer:
             async for number, records in batches:
                 skipped = max(0, there[number] - counts[number])
                 counts[number] += len(records)

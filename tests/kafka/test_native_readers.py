@@ -8,6 +8,7 @@ import pytest
 from confluent_kafka import Consumer, Producer
 
 import quorumlog
+from quorumlog.proto.dead_letters import UNREAD_HEADER
 from tests.previous.build import CHECKOUT, released_build
 from tests.support.waiting import UNIT_S
 
@@ -82,3 +83,18 @@ def test_the_record_browser_shows_a_kafka_record_with_its_codec(quorumlog_kafka)
         record = json.load(response)
     assert (record["encoding"], record["codec"]) == ("kafka", "snappy")
     assert record["value"]["size"] == len(written[110][1])
+
+
+def test_a_job_above_the_native_batch_limit_becomes_a_dead_letter_without_content(quorumlog_kafka):
+    client, topic, dead = quorumlog_kafka.client(), quorumlog_kafka.topic(), quorumlog_kafka.topic("dead")
+    large = {"compression.type": "zstd", "message.max.bytes": 16 << 20}
+    producer = Producer({"bootstrap.servers": quorumlog_kafka.bootstrap_servers} | large)
+    producer.produce(topic, bytes(9 << 20))
+    assert producer.flush(WAIT_S) == 0
+    with client.queue(topic, group=topic, max_attempts=1, dead_letters=dead) as queue:
+        job = next(queue)
+        assert len(job.record.value) == 9 << 20
+        job.nack()
+        with client.consumer(dead) as consumer:
+            (letter,) = consumer.getmany(timeout_ms=round(WAIT_S * 1000))
+    assert (letter.value, letter.headers[-1][0]) == (None, UNREAD_HEADER)

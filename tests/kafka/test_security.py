@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import ssl
+import struct
 from concurrent.futures import wait
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -165,6 +166,33 @@ def test_grants_cover_topics_groups_and_admin_calls(secured):
         consumer.subscribe(["orders"])
         assert consumer.poll(WAIT_S).error() is None
         assert [each.identity for each in secured.admin.describe_group("alice-1").members] == ["alice"]
+
+
+def test_a_group_reveals_no_topic_without_a_grant(secured):
+    """A member subscribes to a topic that it may not read, and assigns that to itself."""
+    name = struct.pack(">h6s", 6, b"secret")
+    metadata, assignment = (
+        struct.pack(">hi", 0, 1) + name,
+        struct.pack(">hi", 0, 1) + name + struct.pack(">ii", 1, 0),
+    )
+    with Wire(secured.address, tls=ssl.create_default_context(cafile=secured.ca)) as wire:
+        wire.call("SaslHandshake", 1, mechanism="PLAIN")
+        wire.call("SaslAuthenticate", 1, auth_bytes=f"\0alice\0{PASSWORD}".encode())
+        protocols = [{"name": "range", "metadata": metadata}]
+        joined = wire.call(
+            "JoinGroup",
+            0,
+            group_id="alice-2",
+            session_timeout=30_000,
+            protocol_type="consumer",
+            protocols=protocols,
+        )
+        member = {"group_id": "alice-2", "generation_id": joined.generation_id, "member_id": joined.member_id}
+        assignments = [{"member_id": joined.member_id, "assignment": assignment}]
+        assert wire.call("SyncGroup", 0, assignments=assignments, **member).assignment == assignment
+        (described,) = wire.call("DescribeGroups", 0, groups=["alice-2"]).groups[0].members
+    assert (described.member_metadata, described.member_assignment) == (b"", b"")
+    assert secured.admin.describe_group("alice-2").partitions == ()
 
 
 def test_a_revoked_grant_and_a_deleted_user_count_on_an_open_connection(secured):

@@ -153,7 +153,13 @@ class Process:
             retention=cluster.retention,
         )
         config: Any = SimpleNamespace(
-            data=Path(), limits=LIMITS, cluster="simulated", peer=peer, log=log_config, audit_topic_bytes=None
+            kafka=None,
+            data=Path(),
+            limits=LIMITS,
+            cluster="simulated",
+            peer=peer,
+            log=log_config,
+            audit_topic_bytes=None,
         )
         statuses = Statuses(raft_group, channels, config, f"{self.consensus.node_id}:{CLIENT_PORT}")
         self.services = Services(config, raft_group, self.router, statuses)

@@ -11,7 +11,12 @@ from quorumlog.node.kafka.handlers.items import Confirmed, outcome
 from quorumlog.node.kafka.handlers.membership import coordinating
 from quorumlog.node.kafka.handlers.operations import group_operations
 from quorumlog.node.machine.group.group import Group
-from quorumlog.node.service.group.classic.rebalance import Rebalancer, State
+from quorumlog.node.service.group.classic.rebalance import Participant, Rebalancer, State
+from quorumlog.node.service.group.classic.subscriptions import (
+    CONSUMER,
+    assigned_partitions,
+    subscribed_topics,
+)
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 
@@ -32,7 +37,7 @@ async def describe_groups(call: KafkaCall, request: Fields) -> Fields:
             "authorized_operations": group_operations(call.caller, name) if with_operations else NOT_REQUESTED
         }
         if group is not None:
-            return entry | _summary(group, rebalancer) | _details(group, rebalancer)
+            return entry | _summary(group, rebalancer) | _details(call, group, rebalancer)
         if call.version >= 6:
             entry |= {"error_code": ErrorCode.group_id_not_found}
         return entry | {"group_state": "Dead"}
@@ -50,7 +55,7 @@ def _summary(group: Group, rebalancer: Rebalancer) -> Fields:
     return {"group_state": rebalancer.state, "protocol_type": rebalancer.protocol_type}
 
 
-def _details(group: Group, rebalancer: Rebalancer) -> Fields:
+def _details(call: KafkaCall, group: Group, rebalancer: Rebalancer) -> Fields:
     if _is_native(group, rebalancer):
         natives = group.members.values()
         return {
@@ -66,12 +71,21 @@ def _details(group: Group, rebalancer: Rebalancer) -> Fields:
             "group_instance_id": each.instance_id or None,
             "client_id": each.client_id,
             "client_host": f"/{each.host}",
-            "member_metadata": each.protocols[rebalancer.protocol] if is_stable else b"",
-            "member_assignment": each.assignment if is_stable else b"",
+            **(_opaque(call, each, rebalancer) if is_stable else {}),
         }
         for each in rebalancer.members.values()
     ]
     return {"protocol_data": rebalancer.protocol if is_stable else "", "members": members}
+
+
+def _opaque(call: KafkaCall, member: Participant, rebalancer: Rebalancer) -> Fields:
+    """Return a member's metadata and assignment, unless they name a topic that the caller may not know of."""
+    metadata = member.protocols[rebalancer.protocol]
+    if rebalancer.protocol_type == CONSUMER:
+        named = {*subscribed_topics(metadata), *assigned_partitions(member.assignment)}
+        if not all(map(call.caller.calling(Method.LIST_TOPICS).sees, named)):
+            return {}
+    return {"member_metadata": metadata, "member_assignment": member.assignment}
 
 
 async def list_groups(call: KafkaCall, request: Fields) -> Fields:

@@ -18,8 +18,10 @@ from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.group.classic.keeper import ClassicKeeper
 from quorumlog.node.service.group.classic.rebalance import GroupError, Joined, Participant
+from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 from quorumlog.node.service.group.requests import group_named, require_quota
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.methods import Method
 
 SESSION_MS: Final = range(1_000, 1_800_001)  # Kafka's maximum
 _GROUP, _TRANSACTION = 0, 1  # types of coordinators
@@ -49,6 +51,12 @@ async def coordinating(call: KafkaCall, name: str) -> ClassicKeeper:
         raise KafkaError(ErrorCode.coordinator_load_in_progress)
     keeper.now_s()
     return keeper
+
+
+def audit_operator(call: KafkaCall, name: str) -> None:
+    """Audit a change like a seek if the caller may administer the group but not consume in it."""
+    if not call.caller.calling(Method.JOIN_GROUP).sees_group(name):
+        call.caller.calling(Method.SEEK_GROUP).require_group(name)
 
 
 async def kafka_group(call: KafkaCall, name: str) -> Group:
@@ -114,6 +122,9 @@ def _participant(call: KafkaCall, request: Fields) -> Participant:
         raise KafkaError(ErrorCode.invalid_request)
     client_id, identity = call.client_id[:_CLIENT_ID_LENGTH], call.caller.identity
     rebalance_ms = request.get("rebalance_timeout", -1)
+    protocols = {each["name"]: each["metadata"] for each in request["protocols"]}
+    is_consumer = request["protocol_type"] == CONSUMER
+    subscribed = subscribed_topics(next(iter(protocols.values()), b"")) if is_consumer else []
     return Participant(
         request["member_id"] or f"{instance_id or client_id}-{uuid.uuid4()}",
         instance_id,
@@ -122,7 +133,8 @@ def _participant(call: KafkaCall, request: Fields) -> Participant:
         identity.name if identity is not None else "",
         session_ms,
         rebalance_ms if rebalance_ms > 0 else session_ms,
-        {each["name"]: each["metadata"] for each in request["protocols"]},
+        protocols,
+        topics=frozenset(filter(call.caller.sees, subscribed)),
     )
 
 
@@ -169,6 +181,7 @@ async def leave_group(call: KafkaCall, request: Fields) -> Fields:
     async def leave() -> Fields:
         name, members = request["group_id"], []
         keeper = await coordinating(call, name)
+        audit_operator(call, name)
         rebalancer = keeper.rebalancer(name)
         for each in request.get("members", [request]):
             entry = {"member_id": each["member_id"], "group_instance_id": each.get("group_instance_id")}

@@ -8,7 +8,7 @@ from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import Confirmed, by_partition, outcome
-from quorumlog.node.kafka.handlers.membership import coordinating, kafka_group
+from quorumlog.node.kafka.handlers.membership import audit_operator, coordinating, kafka_group
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.offsets import MAX_METADATA_BYTES, METADATA_IS_FULL
@@ -60,6 +60,7 @@ async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
 
     async def admit() -> None:
         await _committer(call, request)
+        audit_operator(call, request["group_id"])
 
     async def refuse(name: str, each: Fields) -> Fields:
         return refused

@@ -194,7 +194,8 @@ class Production:
                 writer.length(len(topic["partition_data"]), is_flexible),
             )
             for each, result in zip(topic["partition_data"], remaining, strict=False):
-                code, offset, start, message, tags, invalid = 0, -1, -1, None, end, ()
+                code, offset, start, message, tags = 0, -1, -1, None, end
+                invalid: Sequence[int] = ()
                 if isinstance(result, int):
                     offset = result
                     start = known.partitions[each["index"]].start_offset if _has(known, each["index"]) else 0
@@ -212,9 +213,7 @@ class Production:
                     pieces.append(_INT64.pack(start))
                 if version >= 8:
                     pieces.append(writer.length(len(invalid), is_flexible))
-                    pieces += [
-                        _INT32.pack(each) + writer.string(message, is_flexible) + end for each in invalid
-                    ]
+                    pieces += [_INT32.pack(at) + writer.string(message, is_flexible) + end for at in invalid]
                     pieces += writer.string(message, is_flexible), tags
             pieces.append(end)
         pieces += _INT32.pack(call.throttled_ms), end if view is None else endpoint_tags(view.leader)

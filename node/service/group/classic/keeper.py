@@ -18,7 +18,6 @@ from quorumlog.node.service.group.classic.rebalance import GroupError, Rebalance
 from quorumlog.node.service.group.classic.subscriptions import (
     CONSUMER,
     assigned_partitions,
-    subscribed_topics,
 )
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.proto import entry_pb2
@@ -189,16 +188,14 @@ def _sync(group: Group, rebalancer: Rebalancer, topics: Topics) -> entry_pb2.Syn
             client_id=each.client_id,
             identity=each.identity,
             host=each.host,
-            topics=[name for name in subscribed_topics(metadata) if topics.named(name)]
-            if is_consumer
-            else (),
+            topics=sorted(filter(topics.named, each.topics)),
             lease_ms=each.session_ms,
             rebalance_ms=each.rebalance_ms,
             metadata=metadata,
             assignment=each.assignment,
         )
         for name, partitions in assigned_partitions(each.assignment).items() if is_consumer else ():
-            if (topic := topics.named(name)) is not None:
+            if name in each.topics and (topic := topics.named(name)) is not None:
                 moves = owners.setdefault(topic.topic_id, entry_pb2.TopicMoves(topic_id=topic.topic_id))
                 moves.partitions.extend(partitions)
                 moves.members.extend([position] * len(partitions))

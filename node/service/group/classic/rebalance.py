@@ -68,6 +68,7 @@ class Participant:
     rebalance_ms: int
     protocols: dict[str, bytes]  # name -> metadata, the preferred one first
     assignment: bytes = b""
+    topics: frozenset[str] = frozenset()  # that it subscribes to, and has the right to
     expires_s: float = math.inf
     on_join: OnJoin | None = None
     on_sync: OnSync | None = None
@@ -118,6 +119,7 @@ class Rebalancer:
             member = made.members[each.kafka_id] = Participant(
                 *(each.kafka_id, each.instance_id, each.client_id, each.host, each.identity),
                 *(each.lease_ms, each.rebalance_ms, {last.protocol: each.metadata}, each.assignment),
+                frozenset(each.topics),
             )
             made._heard(member, now_s)
         if made.members:

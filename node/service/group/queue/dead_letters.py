@@ -16,7 +16,15 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place
 from quorumlog.node.service.group.queue.settler import Where
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.batch import BatchError, Header, ParsedBatch, Record, check_batch, encode_batch
+from quorumlog.proto.batch import (
+    BatchError,
+    BatchTooLarge,
+    Header,
+    ParsedBatch,
+    Record,
+    check_batch,
+    encode_batch,
+)
 from quorumlog.proto.dead_letters import UNREAD_HEADER, dead_letter_headers
 from quorumlog.storage.errors import Damaged, NotAuthentic
 
@@ -51,7 +59,10 @@ class DeadLetters:
         async with self._reading:
             await asyncio.sleep(0)
             record = await self._read(place, offset, headers)
-        append, body = _append(target, place.number, record)
+        try:
+            append, body = _append(target, place.number, record)
+        except BatchTooLarge as error:  # a Kafka producer's limit is on the compressed size
+            append, body = _append(target, place.number, self._unread(headers, str(error)))
         settle = where.settle_runs([(offset, offset + 1)])
         settle.require_open, settle.given_up, settle.reason = True, why, reason
         operations = [entry_pb2.Operation(append=append), entry_pb2.Operation(settle=settle)]
@@ -72,6 +83,9 @@ class DeadLetters:
                     return replace(record, headers=(*record.headers, *headers))
         except (Damaged, NotAuthentic, BatchError) as error:
             problem = str(error)[:200]
+        return self._unread(headers, problem)
+
+    def _unread(self, headers: tuple[Header, ...], problem: str) -> Record:
         return Record(None, None, (*headers, (UNREAD_HEADER, problem.encode())), self._machine.time_ms)
 
 
