@@ -20,16 +20,16 @@ from quorumlog.proto.reason import Reason
 class TimelessLoop(asyncio.SelectorEventLoop):
     """Its time jumps to the next timer instead of passing."""
 
-    _skipped_s = 0.0
+    _now_s = 1_000.0  # no real time in it: a busy machine would shorten the waits
     _ready: Any
     _scheduled: Any
 
     def time(self) -> float:
-        return super().time() + self._skipped_s
+        return self._now_s
 
     def _run_once(self) -> None:
         if not self._ready and self._scheduled:
-            self._skipped_s += max(0.0, self._scheduled[0].when() - self.time())
+            self._now_s = max(self._now_s, self._scheduled[0].when()) + 1e-6
         super()._run_once()  # type: ignore[misc]
 
 
