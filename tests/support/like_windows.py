@@ -29,7 +29,7 @@ importlib.import_module("grpc.aio")
 MISSING = {
     os: "fork register_at_fork getuid geteuid getgid uname killpg setsid fdatasync fchmod fchown pread "
     "preadv pwritev writev statvfs sysconf getloadavg sched_getaffinity posix_fadvise posix_fallocate pipe2 "
-    "pwrite O_CLOEXEC O_DIRECTORY O_NONBLOCK O_NOFOLLOW",
+    "pwrite eventfd O_CLOEXEC O_DIRECTORY O_NONBLOCK O_NOFOLLOW",
     select: "poll epoll POLLIN POLLOUT POLLERR POLLHUP POLLNVAL",
     signal: "SIGKILL SIGHUP SIGSTOP SIGCONT SIGPIPE SIGALRM SIGUSR1 alarm setitimer pthread_sigmask",
     socket: "SO_REUSEPORT SO_PEERCRED TCP_USER_TIMEOUT TCP_CORK MSG_DONTWAIT MSG_NOSIGNAL",
