@@ -59,6 +59,18 @@ class Client(Protocol):
         """Return when the node has room for a response of this size. Raises Refusal (BUSY)."""
 
 
+class Idle(Protocol):
+    """A request that has waited in vain. Its repeats need no parsing and no task while nothing changes."""
+
+    response: list[bytes]
+
+    def is_current(self, call: KafkaCall) -> bool:
+        """Say whether a repeat would get the same response now."""
+
+    def watch(self, call: KafkaCall) -> asyncio.Future[None]:
+        """Wait as the request did."""
+
+
 @dataclass(slots=True)
 class KafkaCall:
     """See the module. It is also the Call that the services get."""
@@ -70,7 +82,9 @@ class KafkaCall:
     version: int
     response_class: Any
     client_id: str
+    began_s: float  # by the event loop's clock
     throttled_ms: int = 0
+    idle: Idle | None = None  # set by the handler
     may_forward: bool = True
 
     @property

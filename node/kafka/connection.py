@@ -22,7 +22,7 @@ from time import perf_counter
 from typing import Any, Final, Protocol, cast
 
 from quorumlog.node.kafka.apis import API_VERSIONS, APIS, PRODUCE, PRODUCE_LOWEST_SERVED, Api, versions_of
-from quorumlog.node.kafka.call import Context, KafkaCall
+from quorumlog.node.kafka.call import Context, Idle, KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
@@ -102,13 +102,14 @@ class KafkaConnection(asyncio.Protocol):
         self.peer = self.host = ""
         self.listener = listener
         self.is_stranger = False  # it has no certificate, and has not signed in yet
-        self.task: asyncio.Task[None] | None = None  # nothing else begins while there is one
+        self.task: asyncio.Future[None] | None = None  # nothing else begins while there is one
         self._office = office
         self._context = office.context
         self._certificate: bytes | None = None
         self._buffer = bytearray()
         self._requests: deque[_Request] = deque()  # begun, and not sent yet
         self._client_id = ""
+        self._idle: tuple[tuple[Any, bytes], Idle] | None = None  # with its request's class and bytes
         self._timer: asyncio.TimerHandle | None = None  # ends a stranger, or looks whether a quota is paid
         self._debts: set[tuple[str, str]] = set()  # owner and kind of the quotas that mute it
         self._slots: list[ResponseSlot] = []  # of responses that the socket has not taken
@@ -292,7 +293,12 @@ class KafkaConnection(asyncio.Protocol):
         request.has_tags = kind.__flexible__ and api is not API_VERSIONS
         call = self._call(api, version)
         if api is not PRODUCE:
-            self._start(self._handle(request, call, kind, cursor))
+            idle = self._idle
+            if idle is not None and idle[0] == (kind, cursor.data[cursor.at :]) and idle[1].is_current(call):
+                self.task = idle[1].watch(call)
+                self.task.add_done_callback(partial(self._waited, idle[1], call, kind, cursor))
+            else:
+                self._start(self._handle(request, call, kind, cursor))
             return
         start, cursor.elements_max = cursor.at, _INLINE_ELEMENTS
         try:
@@ -311,7 +317,8 @@ class KafkaConnection(asyncio.Protocol):
             caller = self._office.caller(api.method, self.sasl.user or self._certificate, self.peer)
         owner = caller.identity.name if caller.identity is not None else self.peer
         response_class = message_class(api.name, version, "Response")
-        call = KafkaCall(self._context, self, caller, owner, version, response_class, self._client_id)
+        now_s = asyncio.get_running_loop().time()
+        call = KafkaCall(self._context, self, caller, owner, version, response_class, self._client_id, now_s)
         if api.method is not None and api.method is not Method.JOIN_GROUP:  # a muted member would expire
             call.charge(ASKING, 1)
         return call
@@ -320,7 +327,18 @@ class KafkaConnection(asyncio.Protocol):
         self.task = asyncio.get_running_loop().create_task(work)
         self.task.add_done_callback(self._ended)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _waited(
+        self, idle: Idle, call: KafkaCall, kind: Any, cursor: Cursor, watcher: asyncio.Future[None]
+    ) -> None:
+        if self.transport.is_closing() and not self._is_draining:
+            self.task = None
+        elif idle.is_current(call):
+            self._finish(self._requests[-1], idle.response)
+            self._ended(watcher)
+        else:
+            self._start(self._handle(self._requests[-1], call, kind, cursor))
+
+    def _ended(self, task: asyncio.Future[None]) -> None:
         self.task = None
         if not task.cancelled() and (error := task.exception()) is not None:
             if not isinstance(error, BadRequest | Refusal | RaftError):
@@ -337,7 +355,10 @@ class KafkaConnection(asyncio.Protocol):
     async def _handle(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
         assert request.api.handler is not None, "only Produce has none"
         begin_request()
+        start = cursor.at
         response = await request.api.handler(call, await self._parsed(kind, cursor))
+        if call.idle is not None and request.size <= _IN_THREAD_BYTES:
+            self._idle = (kind, cursor.data[start:]), call.idle
         if isinstance(response, dict):
             encoding = partial(encode, call.response_class, response | {"throttle_time": call.throttled_ms})
             if request.api.lists or request.size > _IN_THREAD_BYTES:

@@ -94,6 +94,64 @@ def test_an_error_ends_the_wait(wire, waiter):
     assert waiter.receive().responses[0].partitions[0].error_code == ErrorCode.unknown_topic_or_partition
 
 
+POLLING = {"max_wait": 20, "min_bytes": 1}
+
+
+def outcome(partition):
+    return partition.error_code or (
+        partition.log_start_offset,
+        partition.high_watermark,
+        values_of(partition),
+    )
+
+
+def recreate(wire):
+    wire.call("DeleteTopics", 5, topic_names=["t"])
+    wire.create("t")
+    wire.produce("t", batch(b"x", b"y"))
+
+
+def trim(wire):
+    wire.call("DeleteRecords", 2, topics=[{"name": "t", "partitions": [{"partition_index": 0, "offset": 1}]}])
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (lambda wire: wire.produce("t", batch(b"b"), partition=1), (0, 1, [])),
+        (lambda wire: wire.produce("t", batch(b"b")), (0, 2, [b"b"])),
+        (trim, (1, 1, [])),
+        (lambda wire: wire.call("DeleteTopics", 5, topic_names=["t"]), ErrorCode.unknown_topic_or_partition),
+        (recreate, (0, 2, [b"x", b"y"])),
+    ],
+    ids=["elsewhere", "write", "trim", "delete", "recreate"],
+)
+def test_a_repeated_fetch_sees_what_has_changed_since(wire, waiter, change, expected):
+    wire.produce("t", batch(b"a"))
+    for _ in range(3):
+        assert outcome(waiter.fetch("t", 1, **POLLING)) == (0, 1, [])
+    change(wire)
+    assert outcome(waiter.fetch("t", 1, **POLLING)) == expected
+
+
+def test_a_repeated_fetch_sees_a_write_during_its_wait(wire, waiter):
+    request = fetching("t", {0: 0}) | {"max_wait": 1_000, "min_bytes": 1}
+    waiter.call("Fetch", 12, **request)
+    waiter.send("Fetch", 12, **request)
+    waiter.send("ApiVersions", 3)
+    wire.produce("t", batch(b"v"))
+    first = values_of(waiter.receive().responses[0].partitions[0])
+    assert waiter.receive().api_keys
+    assert (first or values_of(waiter.call("Fetch", 12, **request).responses[0].partitions[0])) == [b"v"]
+
+
+def test_another_fetch_is_no_repeat(wire):
+    wire.produce("t", batch(b"a"))
+    assert values_of(wire.fetch("t", 1, **POLLING)) == []
+    assert wire.fetch("t", 1, version=11, **POLLING).high_watermark == 1
+    assert values_of(wire.fetch("t", 0, version=11, **POLLING)) == [b"a"]
+
+
 def test_there_are_no_fetch_sessions(wire):
     assert wire.call("Fetch", 12, **fetching("t", {0: 0}), session_epoch=0).session_id == 0
     refused = wire.call("Fetch", 12, session_id=7, session_epoch=1)
@@ -273,9 +331,12 @@ def test_a_node_that_is_cut_off_sends_its_clients_elsewhere(quorumlog_kafka_clus
     name = cluster.topic()
     _, follower = roles(cluster)
     with Wire(cluster.kafka_address(follower)) as wire:
+        assert wire.fetch(name, **POLLING).error_code == ErrorCode.none
         cluster.partition([follower])
         elsewhere = ErrorCode.not_leader_or_follower
-        assert wire.fetch(name, **WAITING).error_code == elsewhere
+        with Wire(cluster.kafka_address(follower)) as waiter:
+            assert waiter.fetch(name, **WAITING).error_code == elsewhere
+        assert wire.fetch(name, **POLLING).error_code == elsewhere
         assert wire.fetch(name, 5).error_code == wire.fetch("absent").error_code == elsewhere
         assert wire.list_offset(name, LATEST).error_code == elsewhere
         assert wire.describe("absent").error_code == ErrorCode.leader_not_available

@@ -197,7 +197,7 @@ def test_a_group_reveals_no_topic_without_a_grant(secured):
 
 def test_a_revoked_grant_and_a_deleted_user_count_on_an_open_connection(secured):
     grant = secured.user("bob", ["produce"], topics=["orders"])
-    secured.admin.grant("bob", ["consume"], topics=["orders"])
+    reading = secured.admin.grant("bob", ["consume"], topics=["orders"])
     with Wire(secured.address, tls=ssl.create_default_context(cafile=secured.ca)) as wire:
         wire.call("SaslHandshake", 1, mechanism="PLAIN")
         assert not wire.call("SaslAuthenticate", 1, auth_bytes=f"\0bob\0{PASSWORD}".encode()).error_code
@@ -206,7 +206,10 @@ def test_a_revoked_grant_and_a_deleted_user_count_on_an_open_connection(secured)
         assert not wire.produce("orders", batch).error_code
         secured.admin.revoke(grant)
         assert wire.produce("orders", batch).error_code == KafkaError.TOPIC_AUTHORIZATION_FAILED
-        assert not wire.fetch("orders").error_code
+        poll = {"offset": wire.fetch("orders").high_watermark, "max_wait": 20, "min_bytes": 1}
+        assert not wire.fetch("orders", **poll).error_code
+        secured.admin.revoke(reading)
+        assert wire.fetch("orders", **poll).error_code == KafkaError.TOPIC_AUTHORIZATION_FAILED
         secured.admin.delete_user("bob")
         with pytest.raises(Closed):
             wire.fetch("orders")

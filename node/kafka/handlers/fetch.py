@@ -16,7 +16,7 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.leadership import rests_on_state
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Selection
-from quorumlog.node.raft_group.refusal import shutting_down
+from quorumlog.node.raft_group.refusal import Refusal, shutting_down
 from quorumlog.node.service.fetch import MAX_WAIT_S
 from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import READING
@@ -28,6 +28,7 @@ _ROW_US: Final = 8
 _PARTITION: Final = struct.Struct(">ihqq")  # partition, error, high watermark, last stable offset
 _INT32, _INT64, _NO_SESSION = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">hi")
 _LOOK_S: Final = 1.0  # a long wait notices within this time that the node is cut off
+_GRID_S: Final = 0.02
 
 
 @dataclass(slots=True)
@@ -62,22 +63,76 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
         doubtful = _resolve(call, wanted)
         for each in () if is_confirmed else doubtful:
             each.error = NotConfirmed("no leader is known")
-    replica = _preferred_replica(call, request.get("rack_id", ""))
+    replica = _preferred_replica(call, rack := request.get("rack_id", ""))
+    wait_s = min(request["max_wait"] / 1000, MAX_WAIT_S)
     if replica < 0:
-        await _read(call, wanted, await _wait(call, wanted, request))
-    return _response(call, request["topics"], wanted, replica, ErrorCode.none)
+        await _read(call, wanted, await _wait(call, wanted, request, wait_s))
+    response = _response(call, request["topics"], wanted, replica, ErrorCode.none)
+    has_waited = wanted and request["min_bytes"] > 0 and 0 < wait_s <= _LOOK_S
+    is_empty = all(each.error is None and each.offset == each.bounds[1] for each in wanted)
+    if has_waited and is_empty and not call.throttled_ms and rack in ("", call.context.kafka.rack):
+        call.idle = _IdleFetch(wanted, wait_s, response)
+    return response
+
+
+class _IdleFetch:
+    """See Idle."""
+
+    def __init__(self, wanted: list[_Wanted], wait_s: float, response: list[bytes]) -> None:
+        self.response = [b"".join(response)]
+        self._wait_s = wait_s
+        self._seen = [(each.place, each.bounds) for each in wanted if each.place is not None]
+        self._keys = {place.key for place, _ in self._seen}
+
+    def is_current(self, call: KafkaCall) -> bool:
+        call.context.raft_group.consensus.catch_up()
+        if call.throttled_ms or _why_elsewhere(call) is not None:
+            return False
+        try:
+            for place, bounds in self._seen:
+                if call.topic(place.topic.name) is not place.topic or _bounds(place) != bounds:
+                    return False
+        except Refusal:
+            return False
+        return True
+
+    def watch(self, call: KafkaCall) -> asyncio.Future[None]:
+        return call.context.raft_group.tails.watch(self._keys, _left_s(call, self._wait_s))
+
+
+def _bounds(place: Place) -> tuple[int, int]:
+    partition = place.partition
+    return partition.start_offset, partition.next_offset
+
+
+def _why_elsewhere(call: KafkaCall) -> Exception | None:
+    """Return the reason to send the client to another node, if there is one."""
+    context = call.context
+    if not context.services.runner.is_open:
+        return shutting_down()
+    if context.raft_group.consensus.lacks_state or context.raft_group.consensus.lacks_files:
+        return NotConfirmed("this node is still fetching its data")
+    return NotConfirmed("this node hears no leader") if context.brokers.is_cut_off else None
+
+
+def _left_s(call: KafkaCall, wait_s: float) -> float:
+    """Return the rest of a wait. Long waits end on a grid: one wakeup then serves many idle consumers."""
+    until_s = call.began_s + wait_s
+    if wait_s >= 10 * _GRID_S:
+        until_s += -until_s % _GRID_S
+    return round(until_s - asyncio.get_running_loop().time(), 3)  # timers count whole milliseconds
 
 
 def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
     """Find the partitions. Return those whose error may only mean that this node lags."""
-    consensus, doubtful = call.context.raft_group.consensus, []
+    elsewhere, doubtful = _why_elsewhere(call), []
     for each in wanted:
-        each.error = None
+        each.error = elsewhere
+        if elsewhere is not None:
+            continue
         try:
-            if consensus.lacks_state or consensus.lacks_files:
-                raise NotConfirmed("this node is still fetching its data")
             place = each.place = call.place(_name(call, each.topic), each.number)
-            each.bounds = place.partition.start_offset, place.partition.next_offset
+            each.bounds = _bounds(place)
             if each.offset > each.bounds[1]:
                 doubtful.append(each)
         except Exception as error:  # noqa: BLE001 - each partition has its own outcome
@@ -106,35 +161,28 @@ def _preferred_replica(call: KafkaCall, rack: str) -> int:
     )
 
 
-async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields) -> int:
+async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s: float) -> int:
     """Select the batches to send; return the room in the response."""
-    loop, context = asyncio.get_running_loop(), call.context
-    until_s = loop.time() + min(request["max_wait"] / 1000, MAX_WAIT_S)
     keys = {each.place.key for each in wanted if each.place is not None}
     while True:
         room = max(0, min(request["max_bytes"], MAX_BYTES, call.share()))
         is_ready = _select(call, wanted, room, request["min_bytes"])
-        if is_ready or not keys or (left_s := until_s - loop.time()) <= 0:
+        if is_ready or not keys or (left_s := _left_s(call, wait_s)) <= 0:
             return room
-        await context.raft_group.tails.wait_any(keys, min(left_s, _LOOK_S))
+        await call.context.raft_group.tails.watch(keys, min(left_s, _LOOK_S))
 
 
 def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: int) -> bool:
     """Return whether the response should go now."""
-    context, size, rows, is_ready = call.context, 0, 0, False
-    reader = context.raft_group.reader
-    elsewhere: Exception | None = None
-    if not context.services.runner.is_open:
-        elsewhere = shutting_down()
-    elif context.brokers.is_cut_off:
-        elsewhere = NotConfirmed("this node hears no leader")
+    size, rows, is_ready = 0, 0, False
+    reader, elsewhere = call.context.raft_group.reader, _why_elsewhere(call)
     for each in wanted:
         each.selected, each.error = None, each.error or elsewhere
         if each.error is not None or (place := each.place) is None:
             is_ready = True
             continue
         try:
-            each.bounds = place.partition.start_offset, place.partition.next_offset
+            each.bounds = _bounds(place)
             if each.offset == each.bounds[1] or rows >= _ROWS_MAX:
                 reader.check_offset(place, each.offset)
                 continue

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import uuid
+from functools import lru_cache
 from typing import Any, Final
 
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.codec.writer import encode
 from quorumlog.node.kafka.handlers.items import outcome
 from quorumlog.node.kafka.handlers.produce import NO_TRANSACTIONS
 from quorumlog.node.machine.group.classic import is_open_to_kafka
@@ -162,7 +164,7 @@ async def _sync(call: KafkaCall, request: Fields) -> Fields:
     return protocol | {"assignment": await waiter.outcome()}
 
 
-async def heartbeat(call: KafkaCall, request: Fields) -> Fields:
+async def heartbeat(call: KafkaCall, request: Fields) -> Fields | list[bytes]:
     """Renew a member's session, and tell it of a rebalance."""
 
     async def beat() -> None:
@@ -172,7 +174,12 @@ async def heartbeat(call: KafkaCall, request: Fields) -> Fields:
             rebalancer.current(*_member_of(request), request["generation_id"]), keeper.now_s()
         )
 
-    return await outcome(beat(), GROUPS)
+    return await outcome(beat(), GROUPS) or [_alive(call.response_class, call.throttled_ms)]
+
+
+@lru_cache(maxsize=16)
+def _alive(kind: Any, throttled_ms: int) -> bytes:
+    return encode(kind, {"throttle_time": throttled_ms})
 
 
 async def leave_group(call: KafkaCall, request: Fields) -> Fields:
