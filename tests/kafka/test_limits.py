@@ -119,7 +119,6 @@ def test_a_frame_of_the_largest_size_is_answered(bystander):
 @pytest.mark.cluster
 @pytest.mark.parametrize("api", ["Fetch", "Produce"])
 def test_more_partitions_than_a_cluster_has_are_refused(quorumlog_kafka, bystander, api):
-    """The event loop encodes these responses without yielding."""
     topics = [dict.fromkeys(("partitions", "partition_data"), [{}] * (MAX_PARTITIONS + 1))]
     with Wire(quorumlog_kafka.bootstrap_servers) as wire:
         wire.send(api, 4, acks=1, topics=topics, topic_data=topics)

@@ -25,6 +25,7 @@ from quorumlog.raft.base.errors import NotConfirmed
 
 _ROWS_MAX: Final = 2_048  # in a response
 _ROW_US: Final = 8
+_PARTITION_US: Final = 5
 _PARTITION: Final = struct.Struct(">ihqq")  # partition, error, high watermark, last stable offset
 _INT32, _INT64, _NO_SESSION = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">hi")
 _LOOK_S: Final = 1.0  # a long wait notices within this time that the node is cut off
@@ -49,7 +50,7 @@ class _Wanted:
 async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
     """Return the batches at some offsets; wait until there are `min_bytes` of them, or the time is over."""
     if request.get("session_id") and request["session_epoch"] > 0:
-        return _response(call, [], [], -1, ErrorCode.fetch_session_id_not_found)
+        return await _response(call, [], [], -1, ErrorCode.fetch_session_id_not_found)
     if (count := sum(len(topic["partitions"]) for topic in request["topics"])) > MAX_PARTITIONS:
         raise BadRequest(f"a cluster has at most {MAX_PARTITIONS} partitions, got {count}")
     wanted = [
@@ -58,16 +59,16 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
         for each in topic["partitions"]
     ]
     call.context.raft_group.consensus.catch_up()
-    if _resolve(call, wanted):  # only a node that has everything may say that something does not exist
+    if await _resolve(call, wanted):  # only a node that has everything may say that something does not exist
         is_confirmed = await call.context.brokers.confirm()
-        doubtful = _resolve(call, wanted)
+        doubtful = await _resolve(call, wanted)
         for each in () if is_confirmed else doubtful:
             each.error = NotConfirmed("no leader is known")
     replica = _preferred_replica(call, rack := request.get("rack_id", ""))
     wait_s = min(request["max_wait"] / 1000, MAX_WAIT_S)
     if replica < 0:
         await _read(call, wanted, await _wait(call, wanted, request, wait_s))
-    response = _response(call, request["topics"], wanted, replica, ErrorCode.none)
+    response = await _response(call, request["topics"], wanted, replica, ErrorCode.none)
     has_waited = wanted and request["min_bytes"] > 0 and 0 < wait_s <= _LOOK_S
     is_empty = all(each.error is None and each.offset == each.bounds[1] for each in wanted)
     if has_waited and is_empty and not call.throttled_ms and rack in ("", call.context.kafka.rack):
@@ -123,10 +124,11 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
     return round(until_s - asyncio.get_running_loop().time(), 3)  # timers count whole milliseconds
 
 
-def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
+async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
     """Find the partitions. Return those whose error may only mean that this node lags."""
-    elsewhere, doubtful = _why_elsewhere(call), []
+    elsewhere, doubtful, slices = _why_elsewhere(call), [], Slices()
     for each in wanted:
+        await slices.spend(_PARTITION_US)
         each.error = elsewhere
         if elsewhere is not None:
             continue
@@ -136,7 +138,7 @@ def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
             if each.offset > each.bounds[1]:
                 doubtful.append(each)
         except Exception as error:  # noqa: BLE001 - each partition has its own outcome
-            each.error = error
+            each.error = error.with_traceback(None)  # thousands of frames would burden the collector
             if rests_on_state(error) or isinstance(error, KafkaError):
                 doubtful.append(each)
     return doubtful
@@ -166,17 +168,19 @@ async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s:
     keys = {each.place.key for each in wanted if each.place is not None}
     while True:
         room = max(0, min(request["max_bytes"], MAX_BYTES, call.share()))
-        is_ready = _select(call, wanted, room, request["min_bytes"])
+        is_ready = await _select(call, wanted, room, request["min_bytes"])
         if is_ready or not keys or (left_s := _left_s(call, wait_s)) <= 0:
             return room
-        await call.context.raft_group.tails.watch(keys, min(left_s, _LOOK_S))
+        if all(each.place is None or _bounds(each.place) == each.bounds for each in wanted):  # _select yields
+            await call.context.raft_group.tails.watch(keys, min(left_s, _LOOK_S))
 
 
-def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: int) -> bool:
+async def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: int) -> bool:
     """Return whether the response should go now."""
-    size, rows, is_ready = 0, 0, False
+    size, rows, is_ready, slices = 0, 0, False, Slices()
     reader, elsewhere = call.context.raft_group.reader, _why_elsewhere(call)
     for each in wanted:
+        await slices.spend(_PARTITION_US)
         each.selected, each.error = None, each.error or elsewhere
         if each.error is not None or (place := each.place) is None:
             is_ready = True
@@ -234,18 +238,20 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], room: int) -> None:
     call.charge(READING, size)
 
 
-def _response(
+async def _response(
     call: KafkaCall, topics: list[Fields], wanted: list[_Wanted], replica: int, code: int
 ) -> list[bytes]:
     version, is_flexible = call.version, call.response_class.__flexible__
     end, remaining = b"\x00" if is_flexible else b"", iter(wanted)
-    no_aborted = writer.length(0, is_flexible)
+    no_aborted, slices = writer.length(0, is_flexible), Slices()
     pieces = [_INT32.pack(call.throttled_ms), _NO_SESSION.pack(code, 0) if version >= 7 else b""]
     pieces.append(writer.length(len(topics), is_flexible))
     for topic in topics:
         name = topic["topic_id"] if version >= 13 else writer.string(topic["topic"], is_flexible)
+        await slices.spend(_PARTITION_US)
         pieces += name, writer.length(len(topic["partitions"]), is_flexible)
         for _, each in zip(topic["partitions"], remaining, strict=False):
+            await slices.spend(_PARTITION_US)
             error = 0 if each.error is None else failure(each.error, PARTITIONS)["error_code"]
             start, watermark = (-1, -1) if error else each.bounds
             pieces += (
