@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from quorumlog.proto.batch import BatchError, decode_checked_batch
+from quorumlog.proto.batch import ENCODING_KAFKA, BatchError, decode_checked_batch
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.storage.archive.comparison import Comparison
 from quorumlog.storage.archive.newest import NewestRecords
@@ -111,7 +111,10 @@ class Condenser:
             if self._order.compacts(row):
                 columns = decode_checked_batch(row.header(), body)
                 tombstones_go = row.raft_index < self._order.tombstones_before
-                newest.add(partition, columns, tombstones_go=tombstones_go)
+                # Kafka readers such as schema registries wait for the record at end - 1.
+                _, end = self._order.extents[partition]
+                keeps_last = row.encoding == ENCODING_KAFKA and row.next_offset == end
+                newest.add(partition, columns, tombstones_go=tombstones_go, keeps_last=keeps_last)
             yield len(body)
         newest.finish()
 

@@ -48,8 +48,14 @@ class NewestRecords:
         self._stays = bytearray()  # a bit for each record
         self._first_numbers: list[int] = []  # of each partition's records
 
-    def add(self, partition: int, columns: BatchColumns, *, tombstones_go: bool) -> None:
-        """Note the records of the next batch; partitions come in order. Records without a key stay."""
+    def add(
+        self, partition: int, columns: BatchColumns, *, tombstones_go: bool, keeps_last: bool = False
+    ) -> None:
+        """Note the records of the next batch; partitions come in order. Records without a key stay.
+
+        `keeps_last`: its last record is noted like a value. If it counted in `tombstones`, the planner would
+        compact the topic again and again to delete it.
+        """
         while len(self._first_numbers) <= partition:
             self._first_numbers.append(self.count)
         number, self.count = self.count, self.count + len(columns)
@@ -59,6 +65,7 @@ class NewestRecords:
                 self._stays[each >> 3] |= 1 << (each & 7)
             return
         prefix = blake2b(self._secret + partition.to_bytes(4, "little"), digest_size=16)
+        last_kept = self.count - 1 if keeps_last else -1
         for key, value in zip(columns.keys, columns.values, strict=True):
             if key is None:
                 self._stays[number >> 3] |= 1 << (number & 7)
@@ -66,7 +73,8 @@ class NewestRecords:
                 sum_ = prefix.copy()
                 sum_.update(key)
                 digest = sum_.digest()
-                flags = 0 if value is not None else _TOMBSTONE | _GOES if tombstones_go else _TOMBSTONE
+                is_value = value is not None or number == last_kept
+                flags = 0 if is_value else _TOMBSTONE | _GOES if tombstones_go else _TOMBSTONE
                 self._buckets[digest[0] | (digest[1] & 3) << 8] += _NOTE.pack(digest, number | flags)
             number += 1
         self._noted += _NOTE.size * len(columns)

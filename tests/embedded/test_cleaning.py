@@ -20,6 +20,7 @@ from quorumlog.raft.upkeep import retention
 from quorumlog.raft.upkeep.copying import archive_keeper
 from quorumlog.storage.errors import Damaged
 from tests.embedded.test_redactions import cleaner_of, group_of, passes, redact, send, values
+from tests.model.kafka import send_as_kafka
 from tests.node.test_compaction import until
 
 pytestmark = pytest.mark.integration
@@ -90,6 +91,41 @@ async def test_a_move_does_not_compact(log):
     await send(log, b"1", b"2", b"3", key=b"balance")
     await purge(log)
     assert await values(log) == [b"1", b"2", b"3"]
+
+
+async def test_a_last_tombstone_in_a_kafka_batch_stays_until_later_records_are_compacted(log, monkeypatch):
+    topic = await log.create_topic(
+        "orders", 2, cleanup="compact", max_compaction_lag="1s", delete_retention="1s"
+    )
+    machine = group_of(log).machine
+
+    def archived():
+        return machine.archives.topics[topic.topic_id]
+
+    async def keys():
+        async with log.consumer("orders", end="latest") as consumer:
+            return [record.key async for record in consumer]
+
+    async with log.producer() as producer:
+        await producer.send("orders", None, key=b"native", partition=1)
+    for batch in ([(b"1", b"last"), (None, b"first")], [(None, b"second"), (None, b"last")]):
+        records = [ProducerRecord(value, key, (), 0) for value, key in batch]
+        await send_as_kafka(log, "orders", records, machine.time_ms)
+    await purge(log)
+    await until(lambda: archived().is_deletion_gone(0, 2))
+    assert await keys() == [b"last"]
+
+    await log.alter_topic("orders", delete_retention_ms=0)  # a counted tombstone would be due in every pass
+    real, plans = planner.plan, []
+    monkeypatch.setattr(planner, "plan", lambda facts: plans.append(real(facts)) or plans[-1])
+    await passes(log)
+    assert {rewrite.compaction for plan in plans for rewrite in plan.rewrites} <= {None}
+    assert archived().tombstones == 0
+
+    await send_as_kafka(log, "orders", [ProducerRecord(b"2", b"later", (), 0)], machine.time_ms)
+    await purge(log)
+    await until(lambda: archived().is_deletion_gone(0, 3))
+    assert await keys() == [b"later"]
 
 
 async def test_a_compaction_of_moved_records_leaves_the_young_ones(log, monkeypatch):

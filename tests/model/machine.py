@@ -364,13 +364,14 @@ class LogModel(RuleBasedStateMachine):
                     ProducerRecord(each.value, each.key, each.headers, number)
                     for each, number in zip(records, places, strict=True)
                 ]
-                if records[0].number % 2:
+                is_kafka = records[0].number % 2 == 1
+                if is_kafka:
                     stored = await send_as_kafka(self.log, topic.name, outgoing, now_ms)
                 else:
                     sent = await producer.send_records(topic.name, outgoing)
                     stored = [(each.offset, int(Token(each.token))) for each in sent]
                 for record, number, (offset, raft_index) in zip(records, places, stored, strict=True):
-                    record.offset, record.raft_index = offset, raft_index
+                    record.offset, record.raft_index, record.is_kafka = offset, raft_index, is_kafka
                     record.append_ms = record.seen_ms = now_ms
                     self.oracle.append(topic.partitions[number], record)
 

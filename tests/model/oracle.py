@@ -66,6 +66,7 @@ class Record:
     size: int | None  # of the value; None: it is a tombstone
     offset: int = 0
     raft_index: int = 0
+    is_kafka: bool = False  # it is in a Kafka batch
     append_ms: int = 0
     seen_ms: int = 0  # when it was last readable
     is_present: bool = True
@@ -263,6 +264,8 @@ class Oracle:
         )
 
     def _is_compactable(self, topic, partition, record, now_ms):
+        if record.is_kafka and record is partition.records[-1]:
+            return False
         older, newer = partition.same_key(record)
         for limits in topic.settings.recent:
             old_ms = now_ms - limits["min_compaction_lag"]
@@ -331,10 +334,8 @@ class Oracle:
             return "retention_bytes"
         quiet_ms = since_ms - self._all[-1].append_ms
         if topic.is_compacted:
-            newer = [each for each in partition.same_key(record)[1] if each.is_present]
-            is_replaced = any(self._in_later_files(each, node) is not None for each in newer)
             is_due = quiet_ms >= max(limits["min_compaction_lag"], limits["max_compaction_lag"])
-            return "max_compaction_lag" if is_replaced and is_due else ""
+            return self._why_compacted(limits, partition, record, node) if is_due else ""
         if record.raft_index < node.log_start:  # an archive file holds no other topic
             quiet_ms = since_ms - max(x.append_ms for x in topic.records if x.number not in numbers)
         if 0 < log_limits["log.retention_age"] <= quiet_ms:
@@ -342,6 +343,18 @@ class Oracle:
         if 0 < log_limits["log.retention_bytes"] <= sum(each.size or 0 for each in later):
             return "log.retention_bytes"
         return ""
+
+    def _why_compacted(self, limits, partition, record, node):
+        """Return why a compaction that is due has to delete a record of a finished segment."""
+        if record.key is None:
+            return ""
+        newer = [each for each in partition.present if each.offset > record.offset]
+        compacted = [each for each in newer if self._in_later_files(each, node) is not None]
+        if any(each.key == record.key for each in compacted):
+            return "max_compaction_lag"
+        # A tombstone can wait for two periods, and those may begin only after a jump of the clock.
+        is_old = record.size is None and 2 * limits["delete_retention"] < SETTLE_S * 1000 / 2
+        return "delete_retention" if is_old and (compacted or not record.is_kafka) else ""
 
     def _in_later_files(self, record, node):
         """Return the records that are certainly in later segments; None: its own may not be finished."""

@@ -253,13 +253,13 @@ def _wrong_deltas(header: Any, body: bytes, positions: Sequence[int]) -> Any:
     return REAL_WITH_RECORDS(*encode_batch([*rest, first]), [each - 1 for each in positions])
 
 
-def _wrong_map(self: NewestRecords, partition: int, columns: Any, *, tombstones_go: bool) -> None:
+def _wrong_map(self: NewestRecords, partition: int, columns: Any, **options: bool) -> None:
     """Two keys are taken for one."""
     records = [replace(each, key=b"e") if each.key == b"d" else each for each in columns.records()]
-    REAL_ADD(self, partition, decode_batch(*encode_batch(records)), tombstones_go=tombstones_go)
+    REAL_ADD(self, partition, decode_batch(*encode_batch(records)), **options)
 
 
-def _early_tombstones(self: NewestRecords, partition: int, columns: Any, *, tombstones_go: bool) -> None:
+def _early_tombstones(self: NewestRecords, partition: int, columns: Any, **_: bool) -> None:
     REAL_ADD(self, partition, columns, tombstones_go=True)
 
 
