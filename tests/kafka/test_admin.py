@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from uuid import uuid4
 
 import pytest
@@ -225,6 +226,22 @@ def test_stored_retention_takes_effect_when_the_policy_gains_delete(wire, client
     wire.create("t", configs=LIMITS | {"cleanup.policy": "compact"})
     alter(wire, "IncrementalAlterConfigs", "t", {"cleanup.policy": "compact,delete"})
     assert client.describe_topic("t", consistency="linearizable").retention_ms == 60_000
+
+
+def test_concurrent_incremental_changes_of_a_topic_are_all_kept(quorumlog_kafka, wire):
+    wire.create("t")
+    configs = LIMITS | {"segment.ms": "5", "segment.bytes": "1000000", "cleanup.policy": "compact"}
+    with ExitStack() as stack:
+        others = [stack.enter_context(Wire(quorumlog_kafka.bootstrap_servers)) for _ in configs]
+        for other, (name, value) in zip(others, configs.items(), strict=True):
+            resource = {
+                "resource_type": TOPIC_RESOURCE,
+                "resource_name": "t",
+                "configs": pairs({name: value}),
+            }
+            other.send("IncrementalAlterConfigs", 1, resources=[resource])
+        assert not any(errors_of(other.receive()) for other in others)
+    assert set_configs(wire, "t") == configs
 
 
 def test_native_settings_are_shown_and_kept(wire, client):

@@ -8,7 +8,11 @@ import pytest
 from confluent_kafka import Consumer, Producer
 
 import quorumlog
+from quorumlog.backup.target import DirectoryTarget
+from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.proto.dead_letters import UNREAD_HEADER
+from tests.backup.test_backup import back_up, silent
+from tests.kafka.wire import Wire, batch
 from tests.previous.build import CHECKOUT, released_build
 from tests.support.waiting import UNIT_S
 
@@ -73,6 +77,18 @@ def test_a_backup_of_any_release_restores_kafka_batches_and_offsets(quorumlog_ka
     with quorumlog.open(tmp_path / "log") as log, log.consumer(topic, end="latest") as restored:
         assert [[each.key.decode(), each.value.decode()] for each in restored] == written
         assert [each.offset for each in log.describe_group("kafka").partitions] == [1]
+
+
+async def test_one_topic_is_restored_with_a_kafka_record_above_the_default_limit(quorumlog_kafka, tmp_path):
+    topic, target, value = quorumlog_kafka.topic(), DirectoryTarget(tmp_path / "backup"), bytes(2 << 20)
+    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
+        assert wire.produce(topic, batch(value, codec=CODECS.index("zstd"))).error_code == 0
+    async with quorumlog.AsyncClient(quorumlog_kafka.servers) as client:
+        backup = await back_up(client, target)
+    async with quorumlog.open_async(tmp_path / "log", settings={"limits.record_bytes": "4MiB"}) as log:
+        assert await TopicRestorer(log, silent).restore(backup, target, topic, topic, resumes=False) == 1
+        async with log.consumer(topic, end="latest") as restored:
+            assert [each.value async for each in restored] == [value]
 
 
 def test_the_record_browser_shows_a_kafka_record_with_its_codec(quorumlog_kafka):
