@@ -257,7 +257,11 @@ class Oracle:
         ):
             return True
         log_bytes = (node.log_end - record.raft_index + 2) * ENTRY_BYTES
-        log_bytes += sum(each.stored_bytes_max for each in self._all if each.number > record.number)
+        log_bytes += sum(
+            each.stored_bytes_max
+            for each in self._all
+            if each.number > record.number or each.raft_index > record.raft_index
+        )
         return any(limits["cleanup"] == "delete" for limits in topic.settings.recent) and any(
             0 < limits["log.retention_age"] <= age_ms or 0 < limits["log.retention_bytes"] <= log_bytes
             for limits in self.settings.recent
