@@ -124,6 +124,10 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
             producer.epoch = min(producer.epoch + EPOCHS_LATER, _UINT32_MAX)
     for group in state.groups:
         group.emptied_ms = 0  # the backup may be old: a group stays until it was used again
+        # Kafka consumers do not check the cluster's identity: this makes them rejoin at the restored offsets.
+        # The members stay, since a group without any accepts the stale commit that aiokafka sends first.
+        if group.HasField("classic"):
+            group.classic.number += EPOCHS_LATER
     # The old log had bytes that were still to go; the backup's files were made without them.
     # But a change of the encryption key goes on: the files may still need the old one.
     rewrites = [(each.topic_id, each.raft_index) for each in state.redactions if each.changes_key]
