@@ -139,5 +139,6 @@ def _check_sizes(header: batch_pb2.BatchHeader, size: int, record_bytes: int) ->
     longest = header.count * (record_bytes + _RECORD_OVERHEAD_BYTES)
     if header.body_size > longest and header.codec == batch_pb2.CODEC_NONE:
         raise BatchTooLarge(
-            f"record: at most {record_bytes} bytes, but {header.count} take {header.body_size} bytes"
+            f"record: at most {record_bytes} bytes, but {header.count} take {header.body_size} bytes;"
+            " see limits.record_bytes"
         )

@@ -78,6 +78,17 @@ async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> Non
             )
 
 
+def warn_if_unlike_kafka(topic: Topic, config: dict[str, Any]) -> None:
+    """Warn if settings with Kafka's names delete records that they would retain in Kafka."""
+    is_named = config.keys() & {"cleanup.policy", "retention.ms", "retention.bytes"}
+    is_cut = topic.cleanup == "compact" and (topic.retention_ms or topic.retention_bytes)
+    if is_named and is_cut and "delete" not in str(config.get("cleanup.policy")):
+        complain(
+            f"warning: {topic.name}: unlike in Kafka, retention also deletes the newest record of a key;"
+            " to keep it, set retention.ms=-1 and retention.bytes=-1"
+        )
+
+
 def limits_of(topic: Topic) -> str:
     """Return what is kept of a topic, in words; empty: everything."""
     limits = []
@@ -118,6 +129,7 @@ async def alter(options: Options) -> int:
     async with client_of(options) as client:
         await check_record_limit(client, config)
         topic = await client.alter_topic(options.topic, config=config)
+    warn_if_unlike_kafka(topic, config)
     if not print_structured(topic, options.output):
         say(f"{topic.name}: {limits_of(topic) or 'everything is kept'}")
     return 0

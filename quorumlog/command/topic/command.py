@@ -33,6 +33,7 @@ from quorumlog.command.topic.changes import (
     config_of,
     limits_of,
     trim,
+    warn_if_unlike_kafka,
 )
 
 if TYPE_CHECKING:
@@ -79,6 +80,7 @@ async def create(options: Options) -> int:
                     _warn_if_different(created[-1], options.partitions, config)
                 else:
                     created.append(await client.create_topic(name, options.partitions, config=config))
+                warn_if_unlike_kafka(created[-1], config)
     finally:  # if one fails, the topics before it exist
         if created and not print_structured(created, options.output):
             for topic in created:
