@@ -70,9 +70,11 @@ CASES = (
     Case(("embedded-submit", "embedded-awaited"), plain.embedded, timeout_s=240),
     Case(("kafka-awaited",), kafka.awaited),
     Case(
-        ("kafka-produce-100", "kafka-consume-100", "kafka-produce-1k", "kafka-consume-1k"),
+        tuple(
+            f"kafka-{verb}-{size}" for size in ("100", "1k") for verb in ("idempotent", "produce", "consume")
+        ),
         kafka.bulk,
-        timeout_s=300,
+        timeout_s=400,
     ),
     Case(("kafka-failover",), kafka.failover, timeout_s=400),
     Case(("kafka-idle-1000",), kafka.idle, timeout_s=400),

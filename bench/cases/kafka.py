@@ -23,6 +23,7 @@ _PAYLOAD = bytes(100)
 _COUNT = 300
 _BATCH_BYTES = 256 * 1024
 _BULK_BYTES = 64 << 20
+_READS = 4  # of the topic in a sample: one takes too little CPU time to measure
 _KILLS = 15
 _AFTER = 20  # acknowledgements that prove that writes continue
 _IDLE, _IDLE_GROUPS, _IDLE_S = 1_000, 100, 10.0
@@ -76,11 +77,15 @@ async def bulk(run: Run) -> Sequence[Result]:
             what = (
                 f"{work.count:,} records of {size} B in batches of 256 KiB; CPU time of all nodes, less idle"
             )
-            for verb, kafka, native in (
-                ("produce", work.produce, work.produce_natively),
-                ("consume", work.consume, work.consume_natively),
+            writers = {_NATIVE: work.produce_natively}
+            readers = {_NATIVE: work.consume_natively, f"{_NATIVE} by batches": work.consume_batches}
+            for verb, kafka, natives, times in (
+                ("idempotent", partial(work.produce, is_idempotent=True), writers, 1),
+                ("produce", work.produce, writers, 1),
+                ("consume", work.consume, readers, _READS),
             ):
-                works = {ours.name: partial(work.cpu_of, kafka), _NATIVE: partial(work.cpu_of, native)}
+                sides = {ours.name: kafka, **natives}
+                works = {side: partial(work.cpu_of, each, times) for side, each in sides.items()}
                 series = await run.in_turn(works)
                 results.append(run.result(f"kafka-{verb}-{name}", "us", "lower", series, Sides(ours), what))
     return results
@@ -94,22 +99,23 @@ class _Bulk:
         self._ours, self._config, self._value = ours, config, bytes(size)
         self._topics: dict[str, str] = {}
 
-    async def cpu_of(self, work: Callable[[], Awaitable[None]]) -> Sample:
+    async def cpu_of(self, work: Callable[[], Awaitable[None]], times: int) -> Sample:
         """Subtract what idle nodes use in the same time, since the clients differ in speed."""
         await asyncio.sleep(0.5)  # the last segment is sealed
         idle_s, idle_for_s = await self._spent(lambda: asyncio.sleep(0.5))
-        cpu_s, elapsed_s = await self._spent(work)
-        return Sample((cpu_s - idle_s / idle_for_s * elapsed_s) / self.count * 1e6)
+        cpu_s, elapsed_s = map(sum, zip(*[await self._spent(work) for _ in range(times)], strict=True))
+        return Sample((cpu_s - idle_s / idle_for_s * elapsed_s) / (times * self.count) * 1e6)
 
     async def _spent(self, work: Callable[[], Awaitable[None]]) -> tuple[float, float]:
         before_s, began_s = sum(map(machine.cpu_s, self._ours.pids)), time.perf_counter()
         await work()
         return sum(map(machine.cpu_s, self._ours.pids)) - before_s, time.perf_counter() - began_s
 
-    async def produce(self) -> None:
+    async def produce(self, *, is_idempotent: bool = False) -> None:
+        """With idempotence, librdkafka does not pipeline: its window of five requests counts records."""
         topic = self._topics["kafka"] = await self._ours.target()
         batching = {"batch.size": _BATCH_BYTES, "linger.ms": 100, "queue.buffering.max.messages": 0}
-        producer = Producer(self._config | batching | {"enable.idempotence": True})
+        producer = Producer(self._config | batching | {"enable.idempotence": is_idempotent})
         producer.list_topics(topic)
         assert producer.produce_batch(topic, [{"value": self._value}] * self.count, partition=0) == self.count
         assert producer.flush(60) == 0
@@ -136,6 +142,11 @@ class _Bulk:
                 left -= len(consumer.consume(min(left, 10_000), 1))
 
     async def consume_natively(self) -> None:
+        """Make an object of each record, as confluent-kafka does. A slower reader costs a node more."""
+        async with self._ours.client.consumer(self._topics[_NATIVE], end="latest") as consumer:
+            assert sum([1 async for _ in consumer]) == self.count
+
+    async def consume_batches(self) -> None:
         async with self._ours.client.consumer(self._topics[_NATIVE], end="latest") as consumer:
             assert sum([len(batch) async for batch in consumer.batches()]) == self.count
 
