@@ -39,8 +39,8 @@ def test_counts_survive_the_loss_of_the_leader_and_of_the_local_state(quorumlog_
             assert application.poll() is None
             if not client.list_groups(consistency="linearizable"):
                 return False
-            lags = [each.lag for each in client.describe_group("count").partitions if each.topic == "words"]
-            return lags == [0, 0, 0]
+            words = [each for each in client.describe_group("count").partitions if each.topic == "words"]
+            return len(words) == 3 and all(each.offset and not each.lag for each in words)
 
         eventually(has_committed, "the application has committed every record", units=90)
         with client.consumer("counts", end="latest") as consumer:
