@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.local.addresses import free_ports
+from tests.command.test_dev import _four_in_a_row
 from tests.support.waiting import UNIT_S
 from tests.test_packages import FOLDERS, ROOT
 
@@ -46,8 +46,7 @@ def test_every_command_with_a_child_works_beside_a_projects_modules(project):
         return output_of(QUORUMLOG, *arguments, cwd=project)
 
     assert "n1" in run("serve", "--node-id", "n1", "--data", "unused", "--print-config")
-    (port,) = free_ports(1)
-    run("dev", "start", "--directory", "dev", "--nodes", "1", "--port", port)
+    run("dev", "start", "--directory", "dev", "--nodes", "1", "--port", _four_in_a_row())
     try:
         address = tomllib.loads((project / "dev" / "n1.toml").read_text())["client"]["listen"]
         run("topic", "create", "orders", "-s", address)

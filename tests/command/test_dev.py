@@ -17,7 +17,7 @@ from confluent_kafka import Producer
 
 from quorumlog.command.dev.state import DevNode, DevState, read_state
 from quorumlog.command.shell.kafka_listeners import level_warning
-from quorumlog.local.addresses import Addresses, _is_free, _own_ports, free_ports
+from quorumlog.local.addresses import _GIVEN, Addresses, _is_free, _own_ports, free_ports
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from tests.support.waiting import UNIT_S, eventually
 
@@ -59,7 +59,8 @@ class Dev:
 def _four_in_a_row() -> int:
     while True:
         (port,) = free_ports(1)
-        if all(each in _own_ports() and _is_free(each) for each in range(port, port + 4)):
+        following = range(port + 1, port + 4)
+        if all(each in _own_ports() and each not in _GIVEN and _is_free(each) for each in following):
             return port
 
 
