@@ -74,7 +74,10 @@ def secured(tmp_path_factory):
 def send(producer, topic, value=b"value"):
     """Return the error code of one write, or None."""
     outcomes = []
-    producer.produce(topic, value, on_delivery=lambda error, _: outcomes.append(error and error.code()))
+    try:
+        producer.produce(topic, value, on_delivery=lambda error, _: outcomes.append(error and error.code()))
+    except KafkaException as error:  # the topic's metadata has arrived first, with the error
+        return error.args[0].code()
     assert producer.flush(WAIT_S) == 0
     return outcomes[0]
 
