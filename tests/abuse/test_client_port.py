@@ -294,13 +294,15 @@ async def test_a_storm_of_cancelled_and_expired_calls_leaves_nothing(guarded: Ab
                 produce(write, timeout=timeout),
                 fetch(wait, timeout=timeout),
                 consume(read, timeout=1.0),
-                stream(timeout=1.0),
+                stream(timeout=TIMEOUT_S),
             ]
             await calls[3].write(write)
             if number % 2:
                 await asyncio.sleep(0)
             for call in calls:
                 call.cancel()
+        # Let the node catch up: gRPC cancels new calls at random while over 1,000 wait to be accepted.
+        await produce(write, timeout=TIMEOUT_S)
         await channel.close()
 
     with guarded.unharmed(128 * MIB):
