@@ -482,18 +482,20 @@ class SyncGroup(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., generation: _Optional[_Union[Generation, _Mapping]] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., owners: _Optional[_Iterable[_Union[TopicMoves, _Mapping]]] = ...) -> None: ...
 
 class Generation(_message.Message):
-    __slots__ = ("number", "protocol_type", "protocol", "leader", "size")
+    __slots__ = ("number", "protocol_type", "protocol", "leader", "size", "newest_topic_id")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_TYPE_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
+    NEWEST_TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     number: int
     protocol_type: str
     protocol: str
     leader: str
     size: int
-    def __init__(self, number: _Optional[int] = ..., protocol_type: _Optional[str] = ..., protocol: _Optional[str] = ..., leader: _Optional[str] = ..., size: _Optional[int] = ...) -> None: ...
+    newest_topic_id: int
+    def __init__(self, number: _Optional[int] = ..., protocol_type: _Optional[str] = ..., protocol: _Optional[str] = ..., leader: _Optional[str] = ..., size: _Optional[int] = ..., newest_topic_id: _Optional[int] = ...) -> None: ...
 
 class LeaveGroup(_message.Message):
     __slots__ = ("group_id", "member_ids", "reason")

@@ -51,6 +51,7 @@ class Client(Protocol):
     host: str
     listener: int  # the position in `kafka.listen`
     sasl: Sasl
+    evicted: tuple[str, float]  # the group that has last refused it as a member, and when
 
     def charge(self, owner: str, kind: str, size: int) -> int:
         """Charge a quota; return for how many ms the connection is not read afterwards."""

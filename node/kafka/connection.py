@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import ssl
 import struct
 from collections import deque
@@ -101,6 +102,7 @@ class KafkaConnection(asyncio.Protocol):
     def __init__(self, office: Office, listener: int) -> None:
         self.peer = self.host = ""
         self.listener = listener
+        self.evicted = "", -math.inf
         self.is_stranger = False  # it has no certificate, and has not signed in yet
         self.task: asyncio.Future[None] | None = None  # nothing else begins while there is one
         self._office = office

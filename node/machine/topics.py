@@ -175,9 +175,14 @@ class Topics(Part):
         return iter(self._by_id.values())
 
     @property
+    def newest_id(self) -> int:
+        """The highest id of a topic; 0 if there is none."""
+        return next(reversed(self._by_id), 0)
+
+    @property
     def version(self) -> tuple[int, int, int]:
         """Differs whenever topics came or went, or got partitions."""
-        return len(self._by_id), next(reversed(self._by_id), 0), self._partition_count
+        return len(self._by_id), self.newest_id, self._partition_count
 
     def keys(self) -> Iterator[PartitionKey]:
         """Yield topic id and number of every partition."""

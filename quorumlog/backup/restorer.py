@@ -125,7 +125,6 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
     for group in state.groups:
         group.emptied_ms = 0  # the backup may be old: a group stays until it was used again
         # Kafka consumers do not check the cluster's identity: this makes them rejoin at the restored offsets.
-        # The members stay, since a group without any accepts the stale commit that aiokafka sends first.
         if group.HasField("classic"):
             group.classic.number += EPOCHS_LATER
     # The old log had bytes that were still to go; the backup's files were made without them.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import uuid
 from functools import lru_cache
 from typing import Any, Final
@@ -19,7 +20,7 @@ from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.group.classic.keeper import ClassicKeeper
-from quorumlog.node.service.group.classic.rebalance import GroupError, Joined, Participant
+from quorumlog.node.service.group.classic.rebalance import GroupError, Joined, Participant, Rebalancer
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 from quorumlog.node.service.group.requests import group_named, require_quota
 from quorumlog.proto import entry_pb2
@@ -28,6 +29,7 @@ from quorumlog.proto.methods import Method
 SESSION_MS: Final = range(1_000, 1_800_001)  # Kafka's maximum
 _GROUP, _TRANSACTION = 0, 1  # types of coordinators
 _CLIENT_ID_LENGTH: Final = 100  # that a member keeps
+_EVICTED_S: Final = 30.0
 
 
 async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
@@ -71,6 +73,22 @@ async def kafka_group(call: KafkaCall, name: str) -> Group:
     return group
 
 
+def current_member(call: KafkaCall, rebalancer: Rebalancer, request: Fields, generation: int) -> Participant:
+    """Return the member that a request names, if it is of this generation. Raises GroupError."""
+    try:
+        return rebalancer.current(*_member_of(request), generation)
+    except GroupError:
+        if generation >= 0:
+            call.client.evicted = request["group_id"], call.began_s
+        raise
+
+
+def was_evicted(call: KafkaCall, name: str) -> bool:
+    """Say whether the group has just refused the caller as a member, and it has not joined again."""
+    group, at_s = call.client.evicted
+    return group == name and call.began_s < at_s + _EVICTED_S
+
+
 async def join_group(call: KafkaCall, request: Fields) -> Fields:
     """Wait for the next generation."""
     return await outcome(_join(call, request), GROUPS, member_id=request["member_id"])
@@ -99,6 +117,8 @@ async def _join(call: KafkaCall, request: Fields) -> Fields:
     rebalancer.join(member, protocol_type, keeper.now_s(), is_new=is_new)
     keeper.changed(name, rebalancer)
     joined: Joined = await waiter.outcome()
+    if was_evicted(call, name):
+        call.client.evicted = "", -math.inf
     # Before version 9 a static leader that has come back can only be kept from assigning by naming another.
     hides_lead = joined.keeps_assignment and joined.members and call.version < 9
     members = [] if hides_lead else joined.members
@@ -149,7 +169,7 @@ async def _sync(call: KafkaCall, request: Fields) -> Fields:
     name = request["group_id"]
     keeper = await coordinating(call, name)
     rebalancer = keeper.rebalancer(name)
-    member = rebalancer.current(*_member_of(request), request["generation_id"])
+    member = current_member(call, rebalancer, request, request["generation_id"])
     protocol = {"protocol_type": rebalancer.protocol_type, "protocol_name": rebalancer.protocol}
     if any(request.get(key) not in (None, value) for key, value in protocol.items()):
         raise KafkaError(ErrorCode.inconsistent_group_protocol)
@@ -170,9 +190,8 @@ async def heartbeat(call: KafkaCall, request: Fields) -> Fields | list[bytes]:
     async def beat() -> None:
         keeper = await coordinating(call, request["group_id"])
         rebalancer = keeper.rebalancer(request["group_id"])
-        rebalancer.heartbeat(
-            rebalancer.current(*_member_of(request), request["generation_id"]), keeper.now_s()
-        )
+        member = current_member(call, rebalancer, request, request["generation_id"])
+        rebalancer.heartbeat(member, keeper.now_s())
 
     return await outcome(beat(), GROUPS) or [_alive(call.response_class, call.throttled_ms)]
 

@@ -8,7 +8,13 @@ from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import Confirmed, by_partition, outcome
-from quorumlog.node.kafka.handlers.membership import audit_operator, coordinating, kafka_group
+from quorumlog.node.kafka.handlers.membership import (
+    audit_operator,
+    coordinating,
+    current_member,
+    kafka_group,
+    was_evicted,
+)
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.offsets import MAX_METADATA_BYTES, METADATA_IS_FULL
@@ -79,9 +85,10 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
     name, generation = request["group_id"], request["generation_id_or_member_epoch"]
     keeper = await coordinating(call, name)
     rebalancer, group = keeper.rebalancer(name), call.context.raft_group.machine.groups.named(name)
-    if generation < 0 and not rebalancer.members:
+    # Before it rejoins, an evicted aiokafka member commits its old positions without a generation.
+    if generation < 0 and not rebalancer.members and not was_evicted(call, name):
         return 0, 0
-    member = rebalancer.current(request["member_id"], request.get("group_instance_id") or "", generation)
+    member = current_member(call, rebalancer, request, generation)
     rebalancer.check_commit(member, keeper.now_s())
     # Its generation may be a later one that never got an assignment: it still has that of the replicated one.
     for each in group.members.values() if group is not None else ():

@@ -41,6 +41,7 @@ class ClassicKeeper:
         self._rebalancers: dict[str, Rebalancer] = {}  # by group name; idle ones are dropped
         self._writers: dict[str, asyncio.Task[None]] = {}
         self._usage: dict[str, tuple[int, int]] = {}  # members and bytes of each, as of its last change
+        self._checked: dict[str, object] = {}  # the state of each at its last look for replaced topics
         self._awake = Signal()
         raft_group.consensus.on_taken_over.append(self._awake.fire)
 
@@ -60,6 +61,7 @@ class ClassicKeeper:
         now_s, found = self.now_s(), self._rebalancers.get(name)
         if found is not None:
             self._tick(name, found, now_s)  # no request sees a session that has expired
+            self._evict_readers_of_replaced_topics(name, found)
             return found
         group = self._machine.groups.named(name)
         return Rebalancer() if group is None else Rebalancer.of(group, now_s)
@@ -117,6 +119,22 @@ class ClassicKeeper:
             if len(rebalancer.members) < before or rebalancer.is_idle:
                 self.changed(name, rebalancer)
 
+    def _evict_readers_of_replaced_topics(self, name: str, rebalancer: Rebalancer) -> None:
+        """Remove the members that subscribe to a topic that was deleted and recreated since their assignment.
+
+        Clients know positions by topic name, so they would skip new records and commit past them.
+        A rebalance is not enough: members commit before it, and cooperative ones keep their positions.
+        """
+        group, topics = self._machine.groups.named(name), self._machine.topics
+        if group is None or group.classic is None or self._checked.get(name) == (group.epoch, topics.version):
+            return
+        self._checked[name] = group.epoch, topics.version
+        created = {topic.name for topic in topics.created_after(group.classic.newest_topic_id)}
+        for each in group.members.values():
+            if each.kafka_id in rebalancer.members and not created.isdisjoint(each.topics):
+                rebalancer.leave(each.kafka_id, "", self.now_s())
+                self.changed(name, rebalancer)
+
     def resign(self) -> None:
         """See Duty."""
         self._clock = None
@@ -124,12 +142,13 @@ class ClassicKeeper:
             writer.cancel()
         for rebalancer in self._rebalancers.values():
             rebalancer.fail_all("not_coordinator", 0.0)
-        self._rebalancers, self._writers, self._usage = {}, {}, {}
+        self._rebalancers, self._writers, self._usage, self._checked = {}, {}, {}, {}
 
     async def _write(self, name: str, rebalancer: Rebalancer) -> None:
         """Replicate one change after the other, until the group's state agrees with its rebalancer."""
         is_unsure = False  # a proposal that has timed out may still be applied
         while True:
+            self._evict_readers_of_replaced_topics(name, rebalancer)  # before a new generation hides them
             group, change = self._machine.groups.named(name), rebalancer.unsaved
             if group is None and change:  # deleted during its first rebalance: the next join creates it
                 rebalancer.not_saved(change, "rebalance_in_progress", self.now_s())
@@ -154,6 +173,7 @@ class ClassicKeeper:
         del self._writers[name]
         if rebalancer.is_idle:
             del self._rebalancers[name], self._usage[name]
+            self._checked.pop(name, None)
 
 
 def _operation(group: Group, rebalancer: Rebalancer, topics: Topics) -> entry_pb2.Operation | None:
@@ -164,7 +184,7 @@ def _operation(group: Group, rebalancer: Rebalancer, topics: Topics) -> entry_pb
 
 
 def _leaving(group: Group, member_ids: list[int]) -> entry_pb2.Operation:
-    reason = "it has left, or its session has expired"
+    reason = "it has left, its session has expired, or one of its topics was recreated"
     leaving = entry_pb2.LeaveGroup(group_id=group.group_id, member_ids=member_ids, reason=reason)
     return entry_pb2.Operation(leave_group=leaving)
 
@@ -176,25 +196,27 @@ def _sync(group: Group, rebalancer: Rebalancer, topics: Topics) -> entry_pb2.Syn
         protocol=rebalancer.protocol,
         leader=rebalancer.leader,
         size=len(rebalancer.members),
+        newest_topic_id=topics.newest_id,
     )
     sync = entry_pb2.SyncGroup(group_id=group.group_id, generation=generation)
     owners: dict[int, entry_pb2.TopicMoves] = {}
     is_consumer = rebalancer.protocol_type == CONSUMER
     for position, each in enumerate(rebalancer.members.values(), 1):
         metadata = each.protocols[rebalancer.protocol]
+        assigned = assigned_partitions(each.assignment) if is_consumer else {}
         sync.members.add(
             kafka_id=each.kafka_id,
             instance_id=each.instance_id,
             client_id=each.client_id,
             identity=each.identity,
             host=each.host,
-            topics=sorted(filter(topics.named, each.topics)),
+            topics=sorted(name for name in each.topics if name in assigned or topics.named(name)),
             lease_ms=each.session_ms,
             rebalance_ms=each.rebalance_ms,
             metadata=metadata,
             assignment=each.assignment,
         )
-        for name, partitions in assigned_partitions(each.assignment).items() if is_consumer else ():
+        for name, partitions in assigned.items():
             if name in each.topics and (topic := topics.named(name)) is not None:
                 moves = owners.setdefault(topic.topic_id, entry_pb2.TopicMoves(topic_id=topic.topic_id))
                 moves.partitions.extend(partitions)
