@@ -14,6 +14,8 @@ import pytest
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.member import Member
+from quorumlog.node.machine.part import Parts
+from quorumlog.node.machine.topics import Topics
 from quorumlog.node.service.group.classic import keeper
 from quorumlog.node.service.group.classic.rebalance import (
     GATHER_S,
@@ -289,7 +291,7 @@ async def test_the_keeper_removes_members_that_a_timed_out_save_adds_after_they_
     monkeypatch.setattr(keeper, "run_alone", run_alone)
     monkeypatch.setattr(keeper, "_RETRY_S", 0)
     groups = type("Groups", (list,), {"named": lambda _self, _name: group})()
-    machine = SimpleNamespace(groups=groups, topics=SimpleNamespace(named=lambda _name: None))
+    machine = SimpleNamespace(groups=groups, topics=Topics(Parts([])))
     consensus = SimpleNamespace(is_leader=True, on_taken_over=[])
     classic = keeper.ClassicKeeper(SimpleNamespace(machine=machine, consensus=consensus))
     leading = asyncio.create_task(classic.lead())
