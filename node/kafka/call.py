@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 from quorumlog.node.config.node_config import Config, KafkaConfig
 from quorumlog.node.kafka.brokers import Brokers, View
 from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.positions import Positions
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.kafka.time_index import TimeIndex
 from quorumlog.node.machine.topics import Topic, unknown_partition
@@ -51,6 +52,7 @@ class Client(Protocol):
     host: str
     listener: int  # the position in `kafka.listen`
     sasl: Sasl
+    positions: Positions
     evicted: tuple[str, float]  # the group that has last refused it as a member, and when
 
     def charge(self, owner: str, kind: str, size: int) -> int:

@@ -29,6 +29,7 @@ from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
 from quorumlog.node.kafka.codec.writer import encode
 from quorumlog.node.kafka.handlers.produce import Production
+from quorumlog.node.kafka.positions import Positions
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.refusal import Refusal
@@ -102,6 +103,7 @@ class KafkaConnection(asyncio.Protocol):
     def __init__(self, office: Office, listener: int) -> None:
         self.peer = self.host = ""
         self.listener = listener
+        self.positions = Positions()
         self.evicted = "", -math.inf
         self.is_stranger = False  # it has no certificate, and has not signed in yet
         self.task: asyncio.Future[None] | None = None  # nothing else begins while there is one

@@ -1,17 +1,18 @@
-"""A Kafka group outlives the deletion and recreation of its topic. Its clients know topics by name."""
+"""Kafka consumers outlive the deletion and recreation of their topic. They know topics by name."""
 
 import struct
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from kafka import KafkaConsumer
 from kio.schema.errors import ErrorCode
 
 from tests.kafka.clients import GROUP
 from tests.kafka.test_clients import committed, library  # noqa: F401
 from tests.kafka.test_groups import Member, commit
 from tests.kafka.test_restore import send
-from tests.kafka.wire import Wire
+from tests.kafka.wire import Wire, batch
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
@@ -126,3 +127,82 @@ def test_an_evicted_member_cannot_commit_as_an_outsider(quorumlog_kafka):
 
         wire.call("LeaveGroup", 2, group_id=GROUP, member_id=join(wire)["member_id"])
         assert commit(wire, "t", 1) == ErrorCode.none
+
+
+def test_a_kafka_python_member_that_is_evicted_while_it_rejoins_reads_all_of_the_new_topic(quorumlog_kafka):
+    client, read = quorumlog_kafka.client(), []
+    client.create_topic("t")
+    send(client, b"old", 5)
+    consumer = KafkaConsumer(
+        "t",
+        bootstrap_servers=quorumlog_kafka.bootstrap_servers,
+        group_id=GROUP,
+        auto_offset_reset="earliest",
+        allow_auto_create_topics=False,
+    )
+
+    def has_read(values):
+        read.extend(each.value for records in consumer.poll(100).values() for each in records)
+        return set(values) <= set(read)
+
+    with consumer:
+        eventually(lambda: has_read([]) and len(read) == 5, "the old records are read", 30)
+        client.delete_topic("t")
+        client.create_topic("t", partitions=2)
+        new = [b"new-%d" % number for number in range(8)]
+        with wire_to(quorumlog_kafka) as wire:
+            wire.produce("t", batch(*new))
+        consumer.topics()  # it sees the second partition, and starts a rebalance
+        eventually(lambda: has_read(new), "no new record is skipped", 30)
+
+
+@pytest.fixture
+def reader(quorumlog_kafka):
+    """A connection that has read 5 records of a topic, which has since been recreated with 8."""
+    client = quorumlog_kafka.client()
+    client.create_topic("t")
+    send(client, b"old", 5)
+    with wire_to(quorumlog_kafka) as wire:
+        assert wire.fetch("t").records
+        recreate(client)
+        send(client, b"new", 8)
+        yield wire
+
+
+@pytest.mark.parametrize("offset", [5, 3], ids=["after_the_last_response", "within_it"])
+def test_a_member_that_fetches_at_its_old_position_is_refused_once(reader, offset):
+    assert commit(reader, "t", offset, group_id="another") == ErrorCode.none
+    join(reader)
+    assert reader.fetch("t", offset).error_code == ErrorCode.offset_out_of_range
+    assert reader.fetch("t", offset).records
+
+
+def test_a_member_that_has_read_on_before_it_rejoins_is_refused_too(reader):
+    assert reader.fetch("t", 5).records
+    join(reader)
+    assert reader.fetch("t", 8).error_code == ErrorCode.offset_out_of_range
+
+
+@pytest.mark.parametrize("offset", [0, 6])
+def test_a_member_may_fetch_elsewhere(reader, offset):
+    join(reader)
+    assert reader.fetch("t", offset).records
+
+
+def test_a_member_may_resume_at_a_committed_offset_that_equals_its_old_position(reader):
+    assert commit(reader, "t", 5, **join(reader)) == ErrorCode.none
+    assert reader.fetch("t", 5).records
+    assert reader.fetch("t", 8).error_code == ErrorCode.none
+
+
+def test_a_member_may_start_at_an_end_that_equals_its_old_position(reader):
+    assert reader.fetch("t", 5).records
+    join(reader)
+    assert reader.fetch("t", reader.list_offset("t", -1).offset).error_code == ErrorCode.none
+
+
+def test_a_consumer_outside_the_group_may_seek_to_its_old_position(quorumlog_kafka, reader):
+    with wire_to(quorumlog_kafka) as member:
+        member.client_id = "another"
+        join(member)
+        assert reader.fetch("t", 5).records

@@ -13,6 +13,7 @@ from quorumlog.node.kafka.codec import writer
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.handlers.membership import CLIENT_ID_LENGTH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.leadership import rests_on_state
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Selection
@@ -64,6 +65,7 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
         doubtful = await _resolve(call, wanted)
         for each in () if is_confirmed else doubtful:
             each.error = NotConfirmed("no leader is known")
+    await _refuse_stale(call, wanted)
     replica = _preferred_replica(call, rack := request.get("rack_id", ""))
     wait_s = min(request["max_wait"] / 1000, MAX_WAIT_S)
     if replica < 0:
@@ -142,6 +144,38 @@ async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
             if rests_on_state(error) or isinstance(error, KafkaError):
                 doubtful.append(each)
     return doubtful
+
+
+async def _refuse_stale(call: KafkaCall, wanted: list[_Wanted]) -> None:
+    """Refuse, once, a member that has kept its position in a deleted topic through a rejoin.
+
+    Any other client may have chosen that offset, and a reset could make it skip records.
+    """
+    positions, groups, slices = call.client.positions, call.context.raft_group.machine.groups, Slices()
+    for each in wanted:
+        await slices.spend(_PARTITION_US)
+        if each.error is not None or (place := each.place) is None:
+            continue
+        if positions.is_stale(place, each.offset):
+            if committed := _committed_as_owner(call, place):
+                positions.forget(place)
+                if each.offset not in committed:
+                    each.error = KafkaError(ErrorCode.offset_out_of_range)
+            await slices.spend(len(groups))
+        positions.record(place, each.offset, each.offset)
+
+
+def _committed_as_owner(call: KafkaCall, place: Place) -> list[int | None]:
+    """Return the offsets of the groups that assign a partition to the caller. A Fetch names no member."""
+    caller = call.client_id[:CLIENT_ID_LENGTH], call.client.host
+    return [
+        ownership.offset(place.number)
+        for group in call.context.raft_group.machine.groups
+        if group.is_classic
+        and (ownership := group.topics.get(place.topic.topic_id)) is not None
+        and (owner := group.members.get(ownership.owners[place.number])) is not None
+        and (owner.client_id, owner.host) == caller
+    ]
 
 
 def _name(call: KafkaCall, topic: Fields) -> str:
@@ -234,6 +268,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], room: int) -> None:
                 )
                 size += sum(map(len, records))
                 selected.count()
+                call.client.positions.record(selected.place, each.offset, selected.next_offset)
         await slices.spend(_ROW_US * len(selected.located))
     call.charge(READING, size)
 

@@ -21,6 +21,7 @@ async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
     async def locate(name: str, query: Fields) -> Fields | None:
         await confirmed()
         place, timestamp = call.place(name, query["partition_index"]), query["timestamp"]
+        call.client.positions.forget(place)  # the client is choosing a new one
         if timestamp == _LATEST:
             return {"offset": place.partition.next_offset}
         if timestamp in (_EARLIEST, _EARLIEST_LOCAL):

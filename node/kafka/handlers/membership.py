@@ -28,7 +28,7 @@ from quorumlog.proto.methods import Method
 
 SESSION_MS: Final = range(1_000, 1_800_001)  # Kafka's maximum
 _GROUP, _TRANSACTION = 0, 1  # types of coordinators
-_CLIENT_ID_LENGTH: Final = 100  # that a member keeps
+CLIENT_ID_LENGTH: Final = 100  # that a member keeps
 _EVICTED_S: Final = 30.0
 
 
@@ -142,7 +142,7 @@ def _participant(call: KafkaCall, request: Fields) -> Participant:
         raise KafkaError(ErrorCode.invalid_session_timeout)
     if max(len(instance_id), len(request["protocol_type"])) > MAX_NAME_BYTES:
         raise KafkaError(ErrorCode.invalid_request)
-    client_id, identity = call.client_id[:_CLIENT_ID_LENGTH], call.caller.identity
+    client_id, identity = call.client_id[:CLIENT_ID_LENGTH], call.caller.identity
     rebalance_ms = request.get("rebalance_timeout", -1)
     protocols = {each["name"]: each["metadata"] for each in request["protocols"]}
     is_consumer = request["protocol_type"] == CONSUMER
