@@ -211,5 +211,8 @@ async def idle(run: Run) -> Sequence[Result]:
                 return Sample(share, figures={"more_mb": machine.anonymous_mb(pid) - before_mb})
 
             series = {ours.name: await run.repeat(once)}
+            # Otherwise each close() starts a rebalance, in which the next one can hang (librdkafka #4884).
+            for consumer in consumers:
+                consumer.unsubscribe()
         what = f"{_IDLE:,} consumers in {_IDLE_GROUPS} groups, default settings; the leader's CPU time"
         return [run.result("kafka-idle-1000", "% of a core", "lower", series, Sides(ours), what)]
