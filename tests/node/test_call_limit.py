@@ -37,6 +37,7 @@ async def test_a_refused_call_is_retried(
     await node.create("orders")
     await node.produce(batch_of("orders", [b"first"]))
     async with asyncio.timeout(TIMEOUT_S), AsyncClient(node.address) as client:
+        await client._connection._discovery  # its call would take the place of a stream
         streams = [node.log.Consume(service_pb2.ConsumeRequest(topic="orders")) for _ in range(CALLS)]
         for stream in streams:
             await stream.read()
