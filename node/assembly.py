@@ -138,6 +138,8 @@ def _listeners(config: Config) -> dict[str, str]:
     listeners = {
         name: str(each.advertised) for name, each in endpoints.items() if each and each.advertised.port
     }
+    if config.external is not None:
+        listeners["external"] = str(config.external)
     if config.kafka is not None:
         listeners["kafka"] = ",".join(config.kafka.advertised)
         listeners["kafka.rack"] = config.kafka.rack

@@ -70,7 +70,9 @@ class Network:
         if config.kafka is not None:
             from quorumlog.node.kafka.front import KafkaFront  # here, since it needs an extra
 
-            self._kafka = KafkaFront(config, raft_group, services, budget, self._grants, self.certificates)
+            self._kafka = KafkaFront(
+                config, raft_group, services, budget, self._grants, self.certificates, statuses.unfit_peers
+            )
             self._kafka.logins = self._login.logins if self._login is not None else None
             fronts.append(self._kafka)
         if config.http is not None:

@@ -140,7 +140,8 @@ class Node:
             return
 
     def watch_loop(self) -> None:
-        """Measure how late the event loop wakes: for a process that is a node, and nothing else."""
+        """Measure the event loop's delays and the node's staleness: for a server, not an embedded log."""
+        self._parts.raft_group.fitness.start()
         self._consensus.loop_watch.start()
 
     async def stop(self) -> None:
@@ -154,6 +155,7 @@ class Node:
         for front in parts.fronts:
             front.drain()
         await self._hand_over()
+        parts.raft_group.fitness.stop()
         parts.services.stop()
         parts.router.stop()
         for front in parts.fronts:

@@ -20,6 +20,9 @@ REQUEST_ID: Final = "x-request-id"  # names the call in the logs of the nodes
 ACCEPTED: Final = "x-accepted"  # initial metadata, "1": the node has let the stream in
 LEADER: Final = "x-leader"  # trailing metadata: "node-id host:port"
 
+# Metadata of a refusal.
+STALENESS_MS: Final = "staleness_ms"  # with NOT_CAUGHT_UP: the node is not fit to serve reads
+
 # The advice that comes with a request which a node is too old for.
 UPGRADE_STEP: Final = "upgrade every node, then run `quorumlog cluster upgrade`"
 

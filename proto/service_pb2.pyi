@@ -205,7 +205,7 @@ class TransactResult(_message.Message):
     def __init__(self, base_offset: _Optional[int] = ...) -> None: ...
 
 class FetchRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "max_bytes", "max_wait_ms", "consistency", "min_raft_index", "topic_id", "after", "as_stored", "encodings")
+    __slots__ = ("topic", "partition", "offset", "max_bytes", "max_wait_ms", "consistency", "min_raft_index", "topic_id", "after", "as_stored", "encodings", "require_current")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -217,6 +217,7 @@ class FetchRequest(_message.Message):
     AFTER_FIELD_NUMBER: _ClassVar[int]
     AS_STORED_FIELD_NUMBER: _ClassVar[int]
     ENCODINGS_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -228,10 +229,11 @@ class FetchRequest(_message.Message):
     after: _containers.RepeatedScalarFieldContainer[bytes]
     as_stored: bool
     encodings: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., as_stored: bool = ..., encodings: _Optional[_Iterable[int]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., as_stored: bool = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "max_bytes", "consistency", "min_raft_index", "until_end", "topic_id", "after", "encodings")
+    __slots__ = ("topic", "partition", "offset", "max_bytes", "consistency", "min_raft_index", "until_end", "topic_id", "after", "encodings", "require_current")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -242,6 +244,7 @@ class ConsumeRequest(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     ENCODINGS_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -252,7 +255,8 @@ class ConsumeRequest(_message.Message):
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
     encodings: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., until_end: bool = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., encodings: _Optional[_Iterable[int]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., until_end: bool = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
 
 class FetchResponse(_message.Message):
     __slots__ = ("batches", "high_watermark", "start_offset", "applied_index", "next_offset", "deletes_since", "throttled_ms", "token")
@@ -287,20 +291,22 @@ class FetchedBatch(_message.Message):
     def __init__(self, base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ...) -> None: ...
 
 class ListOffsetsRequest(_message.Message):
-    __slots__ = ("topic", "queries", "consistency", "min_raft_index", "topic_id", "after")
+    __slots__ = ("topic", "queries", "consistency", "min_raft_index", "topic_id", "after", "require_current")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     QUERIES_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MIN_RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     queries: _containers.RepeatedCompositeFieldContainer[OffsetQuery]
     consistency: Consistency
     min_raft_index: int
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, topic: _Optional[str] = ..., queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, topic: _Optional[str] = ..., queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class OffsetQuery(_message.Message):
     __slots__ = ("partition", "earliest", "latest", "append_time_ms")
@@ -433,26 +439,30 @@ class DeleteTopicRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class DescribeTopicRequest(_message.Message):
-    __slots__ = ("name", "min_raft_index", "consistency", "after")
+    __slots__ = ("name", "min_raft_index", "consistency", "after", "require_current")
     NAME_FIELD_NUMBER: _ClassVar[int]
     MIN_RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     name: str
     min_raft_index: int
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, name: _Optional[str] = ..., min_raft_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, name: _Optional[str] = ..., min_raft_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class ListTopicsRequest(_message.Message):
-    __slots__ = ("min_raft_index", "consistency", "after")
+    __slots__ = ("min_raft_index", "consistency", "after", "require_current")
     MIN_RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     min_raft_index: int
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, min_raft_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, min_raft_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class TopicResponse(_message.Message):
     __slots__ = ("topic", "raft_index", "token")
@@ -517,12 +527,14 @@ class PartitionDescription(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., high_watermark: _Optional[int] = ...) -> None: ...
 
 class MeasureTopicRequest(_message.Message):
-    __slots__ = ("name", "after")
+    __slots__ = ("name", "after", "require_current")
     NAME_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     name: str
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, name: _Optional[str] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, name: _Optional[str] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class MeasureTopicResponse(_message.Message):
     __slots__ = ("partitions",)
@@ -606,7 +618,7 @@ class WireHello(_message.Message):
     def __init__(self, version: _Optional[int] = ..., client_id: _Optional[str] = ..., cluster: _Optional[str] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[str] = ..., authorization: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster", "leader_id", "term", "nodes", "sync_policy", "cluster_id", "raft_group", "feature_level", "login_addresses", "forwards_to_members", "figures")
+    __slots__ = ("cluster", "leader_id", "term", "nodes", "sync_policy", "cluster_id", "raft_group", "feature_level", "login_addresses", "forwards_to_members", "figures", "stale", "addresses")
     class LoginAddressesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -625,6 +637,8 @@ class StatusResponse(_message.Message):
     LOGIN_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
     FORWARDS_TO_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     FIGURES_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
+    ADDRESSES_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     leader_id: str
     term: int
@@ -636,10 +650,22 @@ class StatusResponse(_message.Message):
     login_addresses: _containers.ScalarMap[str, str]
     forwards_to_members: bool
     figures: Figures
-    def __init__(self, cluster: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., cluster_id: _Optional[bytes] = ..., raft_group: _Optional[int] = ..., feature_level: _Optional[int] = ..., login_addresses: _Optional[_Mapping[str, str]] = ..., forwards_to_members: bool = ..., figures: _Optional[_Union[Figures, _Mapping]] = ...) -> None: ...
+    stale: bool
+    addresses: _containers.RepeatedCompositeFieldContainer[NodeAddresses]
+    def __init__(self, cluster: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., cluster_id: _Optional[bytes] = ..., raft_group: _Optional[int] = ..., feature_level: _Optional[int] = ..., login_addresses: _Optional[_Mapping[str, str]] = ..., forwards_to_members: bool = ..., figures: _Optional[_Union[Figures, _Mapping]] = ..., stale: bool = ..., addresses: _Optional[_Iterable[_Union[NodeAddresses, _Mapping]]] = ...) -> None: ...
+
+class NodeAddresses(_message.Message):
+    __slots__ = ("node_id", "client", "external")
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_FIELD_NUMBER: _ClassVar[int]
+    EXTERNAL_FIELD_NUMBER: _ClassVar[int]
+    node_id: str
+    client: str
+    external: str
+    def __init__(self, node_id: _Optional[str] = ..., client: _Optional[str] = ..., external: _Optional[str] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node_id", "client_address", "peer_address", "reachable", "error", "role", "term", "leader_id", "commit_index", "applied_index", "log_start", "log_end", "durable_index", "peers", "log_bytes", "segments", "version", "uptime_ms", "alarms", "members", "not_voting", "http_address", "clock_ms", "disk_free_bytes", "disk_total_bytes", "fsync_count", "fsync_p50_us", "fsync_p99_us", "open_files", "open_files_max", "certificate_expires_ms", "copies_unnoticed", "feature_level_max", "wire_address", "key_ids", "key_id", "topics_to_rewrite", "kafka_addresses")
+    __slots__ = ("node_id", "client_address", "peer_address", "reachable", "error", "role", "term", "leader_id", "commit_index", "applied_index", "log_start", "log_end", "durable_index", "peers", "log_bytes", "segments", "version", "uptime_ms", "alarms", "members", "not_voting", "http_address", "clock_ms", "disk_free_bytes", "disk_total_bytes", "fsync_count", "fsync_p50_us", "fsync_p99_us", "open_files", "open_files_max", "certificate_expires_ms", "copies_unnoticed", "feature_level_max", "wire_address", "key_ids", "key_id", "topics_to_rewrite", "kafka_addresses", "stale", "external_address")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     PEER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -678,6 +704,8 @@ class NodeStatus(_message.Message):
     KEY_ID_FIELD_NUMBER: _ClassVar[int]
     TOPICS_TO_REWRITE_FIELD_NUMBER: _ClassVar[int]
     KAFKA_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
+    EXTERNAL_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     client_address: str
     peer_address: str
@@ -716,7 +744,9 @@ class NodeStatus(_message.Message):
     key_id: str
     topics_to_rewrite: int
     kafka_addresses: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., reachable: bool = ..., error: _Optional[str] = ..., role: _Optional[str] = ..., term: _Optional[int] = ..., leader_id: _Optional[str] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., log_start: _Optional[int] = ..., log_end: _Optional[int] = ..., durable_index: _Optional[int] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., segments: _Optional[int] = ..., version: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., alarms: _Optional[_Iterable[str]] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.Member, _Mapping]]] = ..., not_voting: _Optional[str] = ..., http_address: _Optional[str] = ..., clock_ms: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fsync_count: _Optional[int] = ..., fsync_p50_us: _Optional[int] = ..., fsync_p99_us: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificate_expires_ms: _Optional[int] = ..., copies_unnoticed: _Optional[str] = ..., feature_level_max: _Optional[int] = ..., wire_address: _Optional[str] = ..., key_ids: _Optional[_Iterable[str]] = ..., key_id: _Optional[str] = ..., topics_to_rewrite: _Optional[int] = ..., kafka_addresses: _Optional[_Iterable[str]] = ...) -> None: ...
+    stale: str
+    external_address: str
+    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., reachable: bool = ..., error: _Optional[str] = ..., role: _Optional[str] = ..., term: _Optional[int] = ..., leader_id: _Optional[str] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., log_start: _Optional[int] = ..., log_end: _Optional[int] = ..., durable_index: _Optional[int] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., segments: _Optional[int] = ..., version: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., alarms: _Optional[_Iterable[str]] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.Member, _Mapping]]] = ..., not_voting: _Optional[str] = ..., http_address: _Optional[str] = ..., clock_ms: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fsync_count: _Optional[int] = ..., fsync_p50_us: _Optional[int] = ..., fsync_p99_us: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificate_expires_ms: _Optional[int] = ..., copies_unnoticed: _Optional[str] = ..., feature_level_max: _Optional[int] = ..., wire_address: _Optional[str] = ..., key_ids: _Optional[_Iterable[str]] = ..., key_id: _Optional[str] = ..., topics_to_rewrite: _Optional[int] = ..., kafka_addresses: _Optional[_Iterable[str]] = ..., stale: _Optional[str] = ..., external_address: _Optional[str] = ...) -> None: ...
 
 class PeerStatus(_message.Message):
     __slots__ = ("node_id", "connected", "state", "match_index", "lag", "refused")
@@ -747,12 +777,14 @@ class SetQuotaResponse(_message.Message):
     def __init__(self, token: _Optional[bytes] = ...) -> None: ...
 
 class ListQuotasRequest(_message.Message):
-    __slots__ = ("consistency", "after")
+    __slots__ = ("consistency", "after", "require_current")
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class ListQuotasResponse(_message.Message):
     __slots__ = ("quotas", "token")
@@ -789,12 +821,14 @@ class ChangeAccessResponse(_message.Message):
     def __init__(self, token: _Optional[bytes] = ..., grant_id: _Optional[int] = ..., expires_ms: _Optional[int] = ...) -> None: ...
 
 class DescribeAccessRequest(_message.Message):
-    __slots__ = ("consistency", "after")
+    __slots__ = ("consistency", "after", "require_current")
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class DescribeAccessResponse(_message.Message):
     __slots__ = ("grants", "roles", "token", "users")
@@ -821,20 +855,22 @@ class UserDescription(_message.Message):
     def __init__(self, name: _Optional[str] = ..., mechanisms: _Optional[_Iterable[str]] = ..., changed_ms: _Optional[int] = ..., expires_ms: _Optional[int] = ...) -> None: ...
 
 class CheckAccessRequest(_message.Message):
-    __slots__ = ("client", "role", "topic", "group", "producer", "after")
+    __slots__ = ("client", "role", "topic", "group", "producer", "after", "require_current")
     CLIENT_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     client: str
     role: str
     topic: str
     group: str
     producer: str
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, client: _Optional[str] = ..., role: _Optional[str] = ..., topic: _Optional[str] = ..., group: _Optional[str] = ..., producer: _Optional[str] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, client: _Optional[str] = ..., role: _Optional[str] = ..., topic: _Optional[str] = ..., group: _Optional[str] = ..., producer: _Optional[str] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class CheckAccessResponse(_message.Message):
     __slots__ = ("client", "allowed", "reason", "roles")
@@ -905,12 +941,14 @@ class UseKeyResponse(_message.Message):
     def __init__(self, token: _Optional[bytes] = ...) -> None: ...
 
 class DescribeSettingsRequest(_message.Message):
-    __slots__ = ("node_id", "after")
+    __slots__ = ("node_id", "after", "require_current")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, node_id: _Optional[str] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, node_id: _Optional[str] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class DescribeSettingsResponse(_message.Message):
     __slots__ = ("node_id", "settings")
@@ -1384,16 +1422,18 @@ class GroupChange(_message.Message):
     def __init__(self, token: _Optional[bytes] = ...) -> None: ...
 
 class DescribeGroupRequest(_message.Message):
-    __slots__ = ("group", "topics", "consistency", "after")
+    __slots__ = ("group", "topics", "consistency", "after", "require_current")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     group: str
     topics: _containers.RepeatedScalarFieldContainer[str]
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class DescribeGroupResponse(_message.Message):
     __slots__ = ("name", "group_id", "settings", "generation", "members", "partitions", "events", "token", "kind", "dead_letters", "given_up")
@@ -1484,12 +1524,14 @@ class GroupHappening(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., kind: _Optional[str] = ..., member: _Optional[str] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., partitions: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class ListGroupsRequest(_message.Message):
-    __slots__ = ("consistency", "after")
+    __slots__ = ("consistency", "after", "require_current")
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class ListGroupsResponse(_message.Message):
     __slots__ = ("groups", "token")
@@ -1514,12 +1556,14 @@ class GroupSummary(_message.Message):
     def __init__(self, name: _Optional[str] = ..., members: _Optional[int] = ..., partitions: _Optional[int] = ..., lag: _Optional[int] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ...) -> None: ...
 
 class ListProducersRequest(_message.Message):
-    __slots__ = ("consistency", "after")
+    __slots__ = ("consistency", "after", "require_current")
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    require_current: bool
+    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class ListProducersResponse(_message.Message):
     __slots__ = ("producers",)

@@ -167,6 +167,7 @@ class Config:
     audit_topic_bytes: int | None  # None: there is no audit topic
     login: Endpoint | None  # None: every client needs a certificate
     kafka: KafkaConfig | None = None  # None: Kafka clients are not served
+    external: Address | None = None  # of the client port, from outside the cluster's network
     # The same as it was written, to be shown.
     settings: tuple[ShownSetting, ...] = field(default=(), compare=False)
 
@@ -363,6 +364,7 @@ class _Builder:
             audit_topic_bytes=self._audit_topic_bytes(),
             login=self._login(client.advertised),
             kafka=self._kafka(),
+            external=self._external(),
             settings=tuple(_shown(self._given, setting) for setting in SETTINGS.values()),
         )
 
@@ -401,6 +403,12 @@ class _Builder:
             return listen
         if address.is_wildcard:
             raise self._wrong(key, "an address that others can connect to")
+        return address
+
+    def _external(self) -> Address | None:
+        address = self._optional("client.external", Address)
+        if address is not None and (address.is_wildcard or not address.port):
+            raise self._wrong("client.external", "an address that clients can connect to")
         return address
 
     def _beside(self, section: str, client_advertised: Address) -> Endpoint | None:

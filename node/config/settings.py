@@ -57,6 +57,12 @@ _TABLE = (
         None,
         "address that clients connect to (default: the listen address)",
     ),
+    Setting(
+        "client.external",
+        parse_address,
+        None,
+        "address of the same port for clients outside the cluster's network, such as a published port",
+    ),
     Setting("peer.listen", parse_address, "127.0.0.1:9651", "address of the port for other nodes"),
     Setting(
         "peer.advertised",

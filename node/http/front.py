@@ -48,7 +48,7 @@ class HttpFront:
         self._endpoint = config.http
         self._statuses = statuses
         self._tls = certificates is not None
-        self._checks = Checks(raft_group.consensus)
+        self._checks = Checks(raft_group.consensus, raft_group.fitness)
         self._live_tails = LiveTails(raft_group)
         metrics = Metrics(raft_group, calls, statuses, certificates, str(config.data), services)
         self._history = History(raft_group, services.cleaner.stats, statuses.figures_of_peers)

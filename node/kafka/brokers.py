@@ -6,6 +6,7 @@ import asyncio
 import base64
 import math
 import struct
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -22,6 +23,7 @@ from quorumlog.raft.base.status import Role
 _TOPIC_ID: Final = struct.Struct(">qQ")  # not the birth id: a new cluster has topics before it has that
 # After a failover the old leader is still listed: librdkafka loses a second if it goes in the same response.
 _LISTED_S: Final = 10.0
+_POLL_S: Final = 0.5  # at least, between two polls of the followers' fitness
 
 
 class Broker(NamedTuple):
@@ -46,7 +48,9 @@ class View(NamedTuple):
 class Brokers:
     """Nodes may have several listeners; a client is told those of the position that it has connected to."""
 
-    def __init__(self, raft_group: RaftGroup, config: KafkaConfig) -> None:
+    def __init__(
+        self, raft_group: RaftGroup, config: KafkaConfig, unfit_peers: Callable[[], Awaitable[set[str]]]
+    ) -> None:
         self.addresses = config.advertised  # of this node
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
@@ -54,6 +58,10 @@ class Brokers:
         self._last_leader = self._consensus.node_id
         self._leaderless_s = asyncio.get_running_loop().time()  # since when; inf: a leader is known
         self._elected_s = -math.inf
+        self._unfit_peers = unfit_peers
+        self._unfit: set[str] = set()  # as of the last poll
+        self._poll: asyncio.Task[None] | None = None
+        self._polled_s = -math.inf
         self._consensus.on_role.append(self._on_role)
 
     @property
@@ -115,6 +123,24 @@ class Brokers:
             tuple(replicas),
             tuple(sorted({*in_sync, leader.node_id})),
         )
+
+    def read_replica(self, view: View, rack: str) -> int:
+        """Return a follower in this rack that is fit to serve reads, or -1.
+
+        The followers are polled in the background, and only while clients ask. A client that is sent to a
+        follower that has just become stale is refused there, and returns.
+        """
+        in_rack = [
+            each.node_id for each in view.brokers if each.rack == rack and each.node_id in view.in_sync
+        ]
+        loop = asyncio.get_running_loop()
+        if in_rack and (self._poll is None or self._poll.done()) and loop.time() > self._polled_s + _POLL_S:
+            self._poll, self._polled_s = loop.create_task(self._poll_followers()), loop.time()
+        unfit = {member.number for name, member in self._consensus.members.items() if name in self._unfit}
+        return next((number for number in in_rack if number not in unfit), -1)
+
+    async def _poll_followers(self) -> None:
+        self._unfit = await self._unfit_peers()
 
     def topic_with_id(self, given: bytes) -> Topic | None:
         """Return the topic that a Kafka id stands for."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -48,9 +48,10 @@ class KafkaFront:
         budget: ResponseBudget,
         grants: Grants,
         certificates: Certificates | None,
+        unfit_peers: Callable[[], Awaitable[set[str]]],
     ) -> None:
         assert config.kafka is not None, "this front exists only if it is configured"
-        brokers = Brokers(raft_group, config.kafka)
+        brokers = Brokers(raft_group, config.kafka, unfit_peers)
         self.context = Context(
             config, config.kafka, raft_group, services, budget, brokers, TimeIndex(raft_group)
         )

@@ -3,7 +3,7 @@
     livez    ping         the process answers
     readyz   serving      it has started, and is not stopping
              leader       it knows the leader
-             caught_up    it has applied the committed entries, but for a bounded rest
+             caught_up    it is fit to serve reads: see raft_group/read_fitness.py
              member       its votes and copies count
              disk_space   its disk is not full
              data_intact  nothing that it stores is damaged
@@ -16,14 +16,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import Final
 
+from quorumlog.node.raft_group.read_fitness import ReadFitness
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.consensus import Consensus
-
-# Entries that a follower may lack and still be caught up: under full load it is always some behind, and so
-# many are applied in well under a second.
-BEHIND_MAX: Final = 1_000
 
 Check = Callable[[], str]  # why not; empty: it is well
 
@@ -58,14 +54,14 @@ class Report:
 class Checks:
     """The checks of one node."""
 
-    def __init__(self, consensus: Consensus) -> None:
+    def __init__(self, consensus: Consensus, fitness: ReadFitness) -> None:
         self._consensus = consensus
         self.unready = "the node is starting"  # set at start and stop; empty: it serves
         self._live: dict[str, Check] = {"ping": lambda: ""}
         self._ready: dict[str, Check] = {
             "serving": lambda: self.unready,
             "leader": self._leader,
-            "caught_up": self._caught_up,
+            "caught_up": lambda: fitness.why_unready,
             "member": self._member,
             "disk_space": self._disk_space,
             "data_intact": self._data_intact,
@@ -86,12 +82,6 @@ class Checks:
 
     def _leader(self) -> str:
         return "" if self._consensus.leader_id else f"no leader is known in term {self._consensus.term}"
-
-    def _caught_up(self) -> str:
-        applied, committed = self._consensus.applied_index, self._consensus.known_commit_index
-        if committed - applied <= BEHIND_MAX:
-            return ""
-        return f"entries up to {committed} are committed, {applied} is applied here"
 
     def _member(self) -> str:
         return self._consensus.why_not_voting or ""

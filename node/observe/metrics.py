@@ -63,6 +63,7 @@ class Metrics:
     ) -> None:
         """`data`: a path on the disk that the log is on."""
         self._work = WorkMetrics(raft_group.machine, services)
+        self._fitness = raft_group.fitness
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._traffic = raft_group.reader.traffic
@@ -123,6 +124,7 @@ class Metrics:
             ("has_leader", "1 if this node knows the leader.", status.leader_id is not None),
             ("is_leader", "1 if this node leads.", status.role is Role.LEADER),
             ("is_voter", "1 if this node's votes and copies count.", consensus.why_not_voting is None),
+            ("is_stale", "1 if this node is not fit to serve reads.", self._fitness.is_stale),
             ("term", "The Raft term.", status.term),
             ("members", "Members, learners included.", len(consensus.members)),
             ("voters", "Members that vote.", sum(not each.learner for each in consensus.members.values())),

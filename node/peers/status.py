@@ -38,6 +38,8 @@ class Statuses:
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._encryption = raft_group.encryption
+        self._fitness = raft_group.fitness
+        self._external_address = str(config.external or "")
         self._channels = channels
         self._config = config
         self._client_address = client_address
@@ -79,7 +81,20 @@ class Statuses:
             feature_level=max(levels),  # it never falls, and this node may not have applied an upgrade yet
             forwards_to_members=True,
             login_addresses={client: login for client, login in logins.items() if client and login},
+            stale=self._fitness.is_stale,
+            addresses=self._addresses(),
         )
+
+    def _addresses(self) -> list[service_pb2.NodeAddresses]:
+        rows = [(self._consensus.node_id, self._client_address, self._external_address)]
+        rows += [
+            (name, peer.client_address or "", peer.external_address)
+            for name, peer in self._consensus.peers.items()
+        ]
+        return [
+            service_pb2.NodeAddresses(node_id=node_id, client=client, external=external)
+            for node_id, client, external in sorted(rows)
+        ]
 
     def own(self) -> service_pb2.NodeStatus:
         """Describe this node."""
@@ -107,6 +122,8 @@ class Statuses:
             alarms=sorted(status.alarms),
             members=sorted_members(self._consensus.members),
             not_voting=self._consensus.why_not_voting or "",
+            stale=self._fitness.why_stale,
+            external_address=self._external_address,
             http_address=self.http_address,
             wire_address=self.wire_address,
             kafka_addresses=self._config.kafka.advertised if self._config.kafka is not None else (),
@@ -125,11 +142,21 @@ class Statuses:
     async def figures_of_peers(self) -> dict[str, service_pb2.Figures]:
         """Return the figures of every connected peer that responds in time, by node id."""
         request = service_pb2.StatusRequest(local=True, with_figures=True)
+        return {node_id: status.figures for node_id, status in (await self._ask_connected(request)).items()}
+
+    async def unfit_peers(self) -> set[str]:
+        """Return the ids of the peers that are stale or do not respond in time."""
+        found = await self._ask_connected(service_pb2.StatusRequest(local=True))
+        return {node_id for node_id in self._consensus.peers if node_id not in found or found[node_id].stale}
+
+    async def _ask_connected(
+        self, request: service_pb2.StatusRequest
+    ) -> dict[str, service_pb2.StatusResponse]:
         found = {}
 
         async def ask(node_id: str, address: str) -> None:
             with suppress(grpc.aio.AioRpcError):
-                found[node_id] = (await self._status_at(address, request, _FIGURES_S)).figures
+                found[node_id] = await self._status_at(address, request, _FIGURES_S)
 
         peers = [peer for peer in self._consensus.peers.values() if peer.connected]
         await asyncio.gather(
@@ -181,6 +208,7 @@ def _unreachable(peer: PeerState, why: str) -> service_pb2.NodeStatus:
         client_address=peer.client_address or "",
         peer_address=peer.peer_address,
         http_address=peer.http_address,
+        external_address=peer.external_address,
         reachable=False,
         error=why,
     )

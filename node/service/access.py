@@ -94,6 +94,7 @@ class AccessService:
         request = parse(pb.DescribeAccessRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
+        await self._raft_group.freshness.current(request, deadline)
         await self._raft_group.freshness.applied(asked, deadline)
         await self._raft_group.freshness.reached(request.consistency, asked, deadline)
         return pb.DescribeAccessResponse(
@@ -108,6 +109,7 @@ class AccessService:
         """Say who the caller is, or whether a client may do something, and why."""
         request = parse(pb.CheckAccessRequest, raw)
         asked = raft_index_after(self._machine, request.after)
+        await self._raft_group.freshness.current(request, deadline_of(call, WAIT_S))
         await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
         caller = call.caller
         own_name = caller.identity.name if caller.identity is not None else ""

@@ -91,6 +91,7 @@ class SettingsService:
         """List the replicated settings, and those of this node's configuration."""
         request = parse(service_pb2.DescribeSettingsRequest, raw)
         asked = raft_index_after(self._machine, request.after)
+        await self._raft_group.freshness.current(request, deadline_of(call, WAIT_S))
         await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
         (policy,) = (name for name, number in _POLICIES.items() if number == self._machine.sync_policy)
         sync = service_pb2.Setting(
@@ -187,6 +188,7 @@ class QuotaService:
         request = parse(pb.ListQuotasRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
+        await self._raft_group.freshness.current(request, deadline)
         await self._raft_group.freshness.applied(asked, deadline)
         await self._raft_group.freshness.reached(request.consistency, asked, deadline)
         return pb.ListQuotasResponse(

@@ -239,6 +239,7 @@ class TopicService:
         request = parse(service_pb2.MeasureTopicRequest, raw)
         call.caller.require(request.name)
         asked = raft_index_after(self._machine, request.after)
+        await self._freshness.current(request, deadline_of(call, WAIT_S))
         await self._freshness.applied(asked, deadline_of(call, WAIT_S))
         topic = await self._freshness.found(
             lambda: self._reader.topic(request.name), deadline_of(call, WAIT_S)
@@ -255,6 +256,7 @@ class TopicService:
         self, request: service_pb2.DescribeTopicRequest | service_pb2.ListTopicsRequest, deadline: Deadline
     ) -> None:
         asked = max(raft_index_after(self._machine, request.after), request.min_raft_index)
+        await self._freshness.current(request, deadline)
         await self._freshness.applied(asked, deadline)
         await self._freshness.reached(request.consistency, asked, deadline)
 

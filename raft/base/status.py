@@ -48,6 +48,7 @@ class PeerState:
     login_address: str = ""  # from its last Hello; empty: it takes no passwords, or is not known
     kafka_addresses: str = ""  # from its last Hello, with commas; empty: it has no Kafka listener
     kafka_rack: str = ""
+    external_address: str = ""  # from its last Hello; empty: it has none
 
 
 @dataclass(frozen=True, slots=True)

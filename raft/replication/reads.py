@@ -167,6 +167,8 @@ class Reads:
         leader_id = self._engine.leader_id
         if leader_id is None or leader_id not in self._sessions:
             return
+        if self._request is not None and all(read.done for read in self._request.reads):
+            self._request = None  # it has timed out, and its reply may never come
         if self._request is None and self._waiting:
             self._request = LeaderRequest(next(self._numbers), leader_id, self._take())
             request = ReadIndex(request=self._request.number)

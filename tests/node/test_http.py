@@ -15,7 +15,6 @@ from quorumlog.client import AsyncClient
 from quorumlog.node.config.node_config import ConfigError
 from quorumlog.node.config.parse import Address
 from quorumlog.node.http import connection as http_connection
-from quorumlog.node.observe.checks import BEHIND_MAX
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
 from tests.node.conftest import StartNode
@@ -107,11 +106,6 @@ async def failing(node: LocalNode) -> list[str]:
 
 async def test_each_check_fails_for_a_reason_of_its_own(web: LocalNode) -> None:
     engine = web.engine
-    engine.told_commit_index = engine.applied_index + BEHIND_MAX
-    assert await failing(web) == []
-    engine.told_commit_index += 1
-    assert await failing(web) == ["[-]caught_up failed: entries up to 1002 are committed, 1 is applied here"]
-    engine.told_commit_index = 0
     engine.why_not_voting = "n1 is a learner"
     engine.alarms.update((Alarm.DISK_FULL, f"{Alarm.DAMAGE} 00000000000000000001.log", Alarm.REFUSED))
     assert await failing(web) == [

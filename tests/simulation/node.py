@@ -139,13 +139,18 @@ class Process:
         if isinstance(self.machine, LogMachine):
             self._serve(node.cluster)
 
+    async def start(self) -> None:
+        await self.consensus.start()
+        if isinstance(self.machine, LogMachine):
+            self.fitness.start()
+
     def _serve(self, cluster: Cluster) -> None:
         channels: Any = Channels(cluster.calls, self.loop)
         leader_wait_s = 2 * ELECTION_TIMEOUT_S_MAX
         raft_group = RaftGroup(self.consensus, self.machine, self.log, cast(Executor, None), leader_wait_s)
         self.encryption = raft_group.encryption
         self.encryption.keyring = cluster.keyring
-        self.tails = raft_group.tails
+        self.fitness = raft_group.fitness
         self.router = Router(raft_group, channels, LIMITS.produce_timeout_s)
         peer = SimpleNamespace(advertised=f"{self.consensus.node_id}:9651")
         log_config = SimpleNamespace(
@@ -154,6 +159,7 @@ class Process:
         )
         config: Any = SimpleNamespace(
             kafka=None,
+            external=None,
             data=Path(),
             limits=LIMITS,
             cluster="simulated",
@@ -264,7 +270,7 @@ class Node:
         except PowerCut:
             self._ended(power_loss=False)
             return False
-        self.loop.spawn(self.process.consensus.start())
+        self.loop.spawn(self.process.start())
         return True
 
     def _refused(self, exit_code: int, error: Exception) -> bool:
@@ -326,6 +332,7 @@ class Node:
         self.loop.spawn(self._stop(self.process))
 
     async def _stop(self, process: Process) -> None:
+        process.fitness.stop()
         process.services.stop()
         process.router.stop()
         await process.consensus.stop()

@@ -4,8 +4,6 @@ import { make } from "./dom.js";
 import { bytes, count, plural, span } from "./format.js";
 import { facts, heading, pill } from "./parts.js";
 
-const BEHIND = 1000; // entries: from here on /readyz fails, too
-
 /** The leader, if it can be reached: one that has just gone is still named for a moment. */
 export function leaderOf(status) {
   return status.nodes.find((node) => node.reachable && node.node_id === status.leader_id && node.role === "leader");
@@ -15,26 +13,29 @@ export function verdict(status) {
   const away = status.nodes.filter((node) => !node.reachable).length;
   if (!leaderOf(status)) return ["bad", "no leader"];
   if (status.nodes.some((node) => node.alarms.length)) return ["bad", "alarm"];
+  const stale = status.nodes.filter((node) => node.stale).length;
+  if (stale) return ["warn", plural(stale, "node") + " stale"];
   return away ? ["warn", plural(away, "node") + " unreachable"] : ["good", "all well"];
 }
 
-function role(node, leader, lag) {
+function role(node, leader) {
   if (!node.reachable) return pill("unreachable", "bad");
   if (node.role === "leader") return pill("leader", "lead");
   if (node.not_voting) return pill("does not vote", "warn");
   if (node.role === "candidate") return pill("candidate", "warn");
   if (!leader) return pill("has no leader");
-  return lag > BEHIND ? pill("catching up", "warn") : pill("follower", "good");
+  return node.stale ? pill("stale", "warn") : pill("follower", "good");
 }
 
 function card(node, leader) {
   const lag = leader?.peers.find((peer) => peer.node_id === node.node_id)?.lag;
   const name = node.http_address ? make("a", { href: `${location.protocol}//${node.http_address}/` }, node.node_id) : node.node_id;
-  const title = make("h3", name, make("small", node.client_address || node.peer_address), role(node, leader, lag));
+  const title = make("h3", name, make("small", node.client_address || node.peer_address), role(node, leader));
   if (!node.reachable) return make("div.card.away", title, make("p.dim", node.error));
   return make(node === leader ? "div.card.leads" : "div.card", title,
     node.alarms.map((alarm) => make("p", pill(alarm, "bad"))),
     node.not_voting && make("p.dim", node.not_voting),
+    node.stale && make("p.dim", `Reads here are stale: ${node.stale}`),
     facts([
       ["Applied", `${count(node.applied_index)} of ${count(node.commit_index)}`],
       ["Behind the leader", lag === undefined ? "–" : plural(lag, "entry", "entries")],

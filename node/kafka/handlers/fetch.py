@@ -23,6 +23,7 @@ from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import READING
 from quorumlog.proto.batch import BatchError
 from quorumlog.raft.base.errors import NotConfirmed
+from quorumlog.raft.base.status import Role
 
 _ROWS_MAX: Final = 2_048  # in a response
 _ROW_US: Final = 8
@@ -115,7 +116,9 @@ def _why_elsewhere(call: KafkaCall) -> Exception | None:
         return shutting_down()
     if context.raft_group.consensus.lacks_state or context.raft_group.consensus.lacks_files:
         return NotConfirmed("this node is still fetching its data")
-    return NotConfirmed("this node hears no leader") if context.brokers.is_cut_off else None
+    if context.raft_group.fitness.is_stale and context.raft_group.consensus.role is not Role.LEADER:
+        return NotConfirmed("this node is stale")  # the client turns to the leader, which never refuses it
+    return None
 
 
 def _left_s(call: KafkaCall, wait_s: float) -> float:
@@ -191,10 +194,7 @@ def _preferred_replica(call: KafkaCall, rack: str) -> int:
     """Return a follower in the client's rack (KIP-392), or -1."""
     if not rack or rack == call.context.kafka.rack or not call.context.raft_group.consensus.is_leader:
         return -1
-    view = call.view
-    return next(
-        (each.node_id for each in view.brokers if each.rack == rack and each.node_id in view.in_sync), -1
-    )
+    return call.context.brokers.read_replica(call.view, rack)
 
 
 async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s: float) -> int:

@@ -66,6 +66,7 @@ class ProducerService:
         request = parse(service_pb2.ListProducersRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
+        await self._raft_group.freshness.current(request, deadline)
         await self._raft_group.freshness.reached(request.consistency, asked, deadline)
         response = service_pb2.ListProducersResponse()
         for producer in self._machine.producers.named():

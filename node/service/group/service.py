@@ -271,6 +271,7 @@ class GroupService:
     ) -> None:
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
+        await self._raft_group.freshness.current(request, deadline)
         await self._raft_group.freshness.applied(asked, deadline)
         await self._raft_group.freshness.reached(request.consistency, asked, deadline)
 

@@ -1,0 +1,130 @@
+"""ReadFitness: the one definition of whether this node is fit to serve reads.
+
+A node cannot tell from the leader's messages alone how far behind it is: on a slow link, the commit index in
+them is as old as the entries. So it repeats a *probe*: it requests a read index (section 6.4 of the Raft
+dissertation) and waits until it has applied that entry. It then has everything that was acknowledged before
+the probe began, and its *staleness* is the time since that moment. The staleness grows whatever the cause: no
+leader, a full disk, a slow or one-way link, or removal from the cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from quorumlog.node.raft_group.signal import Signal
+from quorumlog.raft.base.errors import RaftError
+from quorumlog.raft.consensus import Consensus
+
+logger = logging.getLogger(__name__)
+
+LIMIT_S_MIN: Final = 1.5  # short election timeouts must not make a busy node stale
+INTERVAL_S: Final = 0.25
+# A stale node recovers with a probe that takes less than this share of the limit. Staleness peaks at the
+# duration of two probes, so with a half or more the node would become stale again at once.
+_RECOVERY_SHARE: Final = 0.4
+_RETRY_S: Final = 0.02
+
+
+class ReadFitness:
+    """Measures this node's staleness. Without start(), as in an embedded log, the node is always current."""
+
+    def __init__(self, consensus: Consensus, leader_wait_s: float) -> None:
+        """`leader_wait_s` is the time that an election may take, which makes no node stale."""
+        self.is_stale = False
+        self.on_stale: list[Callable[[], None]] = []
+        self._consensus = consensus
+        self._limit_s = max(LIMIT_S_MIN, leader_wait_s)
+        self._tasks: list[asyncio.Task[None]] = []
+        self._is_starting = False  # no probe has been quick enough yet
+        self._current_at_s = 0.0  # when the last successful probe began
+        self._begun = self._succeeded = 0  # numbers of probes
+        self._probe_due = asyncio.Event()
+        self._changed = Signal()
+
+    def start(self) -> None:
+        """Begin to probe. The node has the usual limit to catch up."""
+        loop = asyncio.get_running_loop()
+        self._current_at_s, self._is_starting = loop.time(), True
+        self._tasks = [loop.create_task(self._probe_repeatedly()), loop.create_task(self._watch())]
+
+    def stop(self) -> None:
+        """Stop probing, and release the callers of confirm()."""
+        while self._tasks:
+            self._tasks.pop().cancel()
+        self._changed.fire()
+
+    @property
+    def staleness_s(self) -> float:
+        """The time since this node was last known to have every acknowledged write."""
+        return asyncio.get_running_loop().time() - self._current_at_s if self._tasks else 0.0
+
+    @property
+    def why_stale(self) -> str:
+        """Why the node is stale; empty if it is not."""
+        if not self.is_stale:
+            return ""
+        leader_id = self._consensus.leader_id
+        if leader_id is None:
+            cause = "no leader is known"
+        elif leader_id == self._consensus.node_id:
+            cause = "no majority confirms its leadership in time"
+        else:
+            cause = f"it lags behind the leader {leader_id}"
+        return f"last current {self.staleness_s:.1f} s ago; {cause}"
+
+    @property
+    def why_unready(self) -> str:
+        """As `why_stale`, but a node that has just started must also catch up first."""
+        return self.why_stale or ("the node has not caught up since its start" if self._is_starting else "")
+
+    async def confirm(self, timeout_s: float) -> None:
+        """Wait until the node has every write acknowledged so far, or is stale, or the time is up."""
+        loop = asyncio.get_running_loop()
+        probe, until_s = self._begun + 1, loop.time() + timeout_s
+        while self._tasks and not self.is_stale and self._succeeded < probe:
+            if self._begun < probe:
+                self._probe_due.set()
+            if not await self._changed.wait(self._changed.count, until_s - loop.time()):
+                return
+
+    async def _probe_repeatedly(self) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            self._probe_due.clear()
+            self._begun += 1
+            began_s = loop.time()
+            try:
+                index = await self._consensus.read_index(self._limit_s)
+                await self._consensus.wait_applied(index, self._limit_s)
+            except (RaftError, TimeoutError):
+                await asyncio.sleep(_RETRY_S)
+                continue
+            self._succeeded, self._current_at_s = self._begun, began_s
+            if self.staleness_s < _RECOVERY_SHARE * self._limit_s:
+                if self.is_stale:
+                    logger.info("this node has caught up and serves current reads")
+                self.is_stale = self._is_starting = False
+            self._changed.fire()
+            await self._probe_due.wait()
+
+    async def _watch(self) -> None:
+        was_over_limit = False
+        while True:
+            await asyncio.sleep(INTERVAL_S)
+            self._probe_due.set()
+            is_over_limit = self.staleness_s > self._limit_s
+            # Twice in a row: after a pause of this process, a probe gets its chance first.
+            if is_over_limit and was_over_limit and not self.is_stale:
+                self._become_stale()
+            was_over_limit = is_over_limit
+
+    def _become_stale(self) -> None:
+        self.is_stale = True
+        level = logging.INFO if self._is_starting else logging.WARNING
+        logger.log(level, "this node is stale, and redirects readers to other nodes: %s", self.why_stale)
+        self._changed.fire()
+        for listener in self.on_stale:
+            listener()
