@@ -1703,14 +1703,14 @@ class Client(Surface):
 
     @property
     def session_token(self) -> Token:
-        """A token for this client's writes. Another client that passes it as `after=` sees them."""
+        """A token for this client's writes and reads. A client that passes it as `after=` sees them."""
         return self._client.session_token
 
     def status(self, *, local: bool = False, node: str = "", timeout_ms: int = 0) -> ClusterStatus:
         """Return the status of all nodes, or with `local` only that of the responding node.
 
         `node` is the id or address of the node to query. Without it, the client tries other nodes if the
-        first knows no leader, because that node may be partitioned or removed.
+        first is stale or knows no leader, because that node may be partitioned or removed.
         """
         return self._thread.run(self._client.status(local=local, node=node, timeout_ms=timeout_ms))
 
@@ -1852,8 +1852,8 @@ class Client(Surface):
     def compare_replicas(self, *, bytes_per_second: int = 0) -> Comparison:
         """Checksum the segments of every node, one node at a time, and compare them.
 
-        `bytes_per_second` limits each node's read rate; 0 uses the node's default. Corruption and unreachable
-        nodes are reported in the result, not raised.
+        `bytes_per_second` limits each node's read rate; 0 uses the node's default. Corruption, and nodes that
+        are unreachable or lagging, are reported in the result, not raised.
         """
         return self._thread.run(self._client.compare_replicas(bytes_per_second=bytes_per_second))
 

@@ -53,8 +53,8 @@ _MAX_RATE = 1e9  # MB/s; in bytes it still fits 64 bits
 def verify(options: Options) -> int:
     """Compare the replicas of a running cluster, or check the data directory of a stopped node.
 
-    Each node reads its log from disk, up to the newest entry that all nodes have, and computes a checksum per
-    segment. Exit code 0: all nodes responded, and all segments are equal and intact; 1: otherwise.
+    Each node reads its log from disk, up to the newest committed entry, and computes a checksum per
+    segment. Exit code 0: all nodes have that entry, and all segments are equal and intact; 1: otherwise.
     """
     if options.json:
         options.output = "json"
@@ -97,6 +97,7 @@ async def _compare(options: Options) -> int:
         "damage": found.damage,
         "no_answer": found.no_answer,
         "last_index": found.last_index,
+        "incomplete": found.incomplete,
     }
     if not print_structured(as_value, options.output):
         _show(found)
@@ -115,6 +116,10 @@ def _show(found: Comparison) -> None:
             complain(f"{name}: segment {base}: {error}")
     for name, error in found.no_answer.items():
         complain(f"{name}: did not answer: {error}")
+    for name, index in found.incomplete.items():
+        complain(
+            f"{name}: entries from {index + 1:,} were not compared: the node lags or runs an old release"
+        )
     say(f"\n{_verdict(found)}")
 
 
@@ -123,9 +128,17 @@ def _verdict(found: Comparison) -> str:
     if not found.nodes:
         return "nothing was compared: no node answered"
     if not found.segments:
-        return "nothing to compare: the log is empty"
+        return "nothing was compared" if found.incomplete else "nothing to compare: the log is empty"
     first, last = found.segments[0].base, found.last_index
     what = f"entries {first:,} to {last:,} in {counted(len(found.segments), 'segment')}"
     how = "all equal" if found.is_good else "NOT all equal"
+    if found.is_good and found.incomplete:
+        how = f"no difference found, but INCOMPLETE for {', '.join(found.incomplete)}"
+    elif found.is_good and len(found.nodes) == 1:
+        how = "intact, with no other replica to compare"
+    elif single := sum(
+        list(each.nodes.values()).count("-") == len(found.nodes) - 1 > 0 for each in found.segments
+    ):
+        how += f"; not compared: {counted(single, 'segment')} that only one node retains"
     away = f"; not compared: {', '.join(found.no_answer)}" if found.no_answer else ""
     return f"{what} on {counted(len(found.nodes), 'node')}: {how}{away}"

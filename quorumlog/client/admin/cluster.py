@@ -48,22 +48,21 @@ class AsyncClusterAdmin(Surface):
 
     @property
     def session_token(self) -> Token:
-        """A token for this client's writes. Another client that passes it as `after=` sees them."""
+        """A token for this client's writes and reads. A client that passes it as `after=` sees them."""
         return self._connection.session
 
     async def status(self, *, local: bool = False, node: str = "", timeout_ms: int = 0) -> ClusterStatus:
         """Return the status of all nodes, or with `local` only that of the responding node.
 
         `node` is the id or address of the node to query. Without it, the client tries other nodes if the
-        first knows no leader, because that node may be partitioned or removed.
+        first is stale or knows no leader, because that node may be partitioned or removed.
         """
         request = arguments.request(service_pb2.StatusRequest, local=local, timeout_ms=timeout_ms)
         deadline = self._connection.deadline()
+        if not (local or node):
+            return cluster_status(await self._connection.current_status(request, deadline))
         address = await self._connection.address_of(node, deadline) if node else ""
-        answer = await self._connection.call(request, node=address, deadline=deadline)
-        if not (local or node or answer.leader_id):
-            answer = await self._connection.status_of_others(request, deadline) or answer
-        return cluster_status(answer)
+        return cluster_status(await self._connection.call(request, node=address, deadline=deadline))
 
     async def use_key(self, key_id: str, *, rewrite: bool = False) -> None:
         """Encrypt new records with this key; "none" disables encryption.
@@ -272,10 +271,10 @@ class AsyncClusterAdmin(Surface):
     async def compare_replicas(self, *, bytes_per_second: int = 0) -> Comparison:
         """Checksum the segments of every node, one node at a time, and compare them.
 
-        `bytes_per_second` limits each node's read rate; 0 uses the node's default. Corruption and unreachable
-        nodes are reported in the result, not raised.
+        `bytes_per_second` limits each node's read rate; 0 uses the node's default. Corruption, and nodes that
+        are unreachable or lagging, are reported in the result, not raised.
         """
-        return await compare_nodes(self._connection, (await self.status()).nodes, bytes_per_second)
+        return await compare_nodes(self._connection, bytes_per_second)
 
     async def check_health(self, service: str = "", *, node: str = "", timeout_ms: int = 3_000) -> bool:
         """Run a gRPC health check against `node` (an id or address; by default any node).

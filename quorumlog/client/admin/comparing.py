@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
 Verdict: TypeAlias = Literal["equal", "differs", "damaged", "missing", "-"]
@@ -51,11 +51,13 @@ class Comparison:
     damage: dict[str, dict[int, str]]  #: The corruption found, by node id and segment base.
     no_answer: dict[str, str]  #: The error of each node that did not respond, by node id.
     last_index: int = 0  #: The Raft index of the last compared entry; 0 if there was none.
+    #: The nodes that could not be compared to the end, each with its last compared entry (0: none).
+    incomplete: dict[str, int] = field(default_factory=dict)
 
     @property
     def equal(self) -> bool:
-        """Whether every node responded and all replicas are intact and equal."""
-        return not self.no_answer and self.is_good
+        """Whether every node was compared to the end, and all replicas are intact and equal."""
+        return not self.no_answer and not self.incomplete and self.is_good
 
     @property
     def is_good(self) -> bool:
@@ -63,13 +65,20 @@ class Comparison:
         return not self.damage and all(each.is_good for each in self.segments)
 
 
-def comparison(sums: Mapping[str, Sequence[SegmentSum]], no_answer: Mapping[str, str]) -> Comparison:
-    """Compare the nodes' segments, by node id; `no_answer`: why the others are not in it."""
+def comparison(
+    sums: Mapping[str, Sequence[SegmentSum]], no_answer: Mapping[str, str], through_index: int = 0
+) -> Comparison:
+    """Compare the nodes' segments, by node id; `no_answer`: why the others are not in it.
+
+    `through_index` is the entry up to which the nodes were asked for checksums.
+    """
     damage = {node: {each.base: each.error for each in found if each.error} for node, found in sums.items()}
     damage = {node: found for node, found in damage.items() if found}
     segments = tuple(compare(sums))
     last_index = max((each.last_index for each in segments), default=0)
-    return Comparison(tuple(sorted(sums)), segments, damage, dict(no_answer), last_index)
+    reached = {node: max((each.last_index for each in found), default=0) for node, found in sums.items()}
+    incomplete = {node: index for node, index in reached.items() if index < through_index}
+    return Comparison(tuple(sorted(sums)), segments, damage, dict(no_answer), last_index, incomplete)
 
 
 def compare(sums: Mapping[str, Sequence[SegmentSum]]) -> list[SegmentComparison]:

@@ -205,6 +205,8 @@ class NodeStatus:
     key_id: str = ""  #: The key for new records; empty if they are not encrypted.
     topics_to_rewrite: int = 0  #: How many topics may still have records under an older key.
     kafka_addresses: tuple[str, ...] = ()  #: The advertised addresses for Kafka clients, if it serves them.
+    stale: str = ""  #: Why the node is not fit to serve reads; empty if it is.
+    external_address: str = ""  #: The address for clients outside the cluster's network, if it has one.
 
 
 @dataclass(frozen=True, slots=True)
@@ -316,6 +318,8 @@ def node_status(message: service_pb2.NodeStatus) -> NodeStatus:
         alarms=tuple(message.alarms),
         members=members_of(message.members),
         not_voting=message.not_voting,
+        stale=message.stale,
+        external_address=message.external_address,
         http_address=message.http_address,
         kafka_addresses=tuple(message.kafka_addresses),
         clock_ms=message.clock_ms,

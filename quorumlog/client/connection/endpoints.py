@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
@@ -68,6 +68,7 @@ class Target:
 
     address: str
     no_forward: bool = False
+    accepts_stale: bool = False  # the user has selected this node, and it is stale
 
 
 @dataclass(slots=True)
@@ -86,6 +87,7 @@ class Endpoints:
     backoff: Backoff = field(default_factory=Backoff)
     leader: str | None = None
     _table: dict[str, Endpoint] = field(default_factory=dict)
+    _external: dict[str, str] = field(default_factory=dict)  # advertised address -> the one that works here
     _turn: int = 0  # grows with each node that could not take a write: the next one asked is another
 
     def __post_init__(self) -> None:
@@ -99,6 +101,7 @@ class Endpoints:
         """Remember an address that the cluster told."""
         if not address:
             return
+        address = self.resolve(address)
         known = self._table.get(address)
         if known is None and len(self._table) < MAX_ENDPOINTS:
             known = self._table[address] = Endpoint(address)
@@ -108,8 +111,31 @@ class Endpoints:
                     other.node_id = ""  # it has another address now
             known.node_id = node_id
 
+    def resolve(self, advertised: str) -> str:
+        """Return the address that this client uses for a node that advertises this one."""
+        return self._external.get(advertised, advertised)
+
+    def use_external(self, node_id: str, advertised: str, external: str) -> None:
+        """Reach a node at its external address from now on."""
+        self._external[advertised] = external
+        self.learn(external, node_id)
+        if advertised != external and advertised not in self.addresses:
+            self._table.pop(advertised, None)
+        if self.leader == advertised:
+            self.leads(external)
+
+    def retain(self, node_ids: Collection[str], externals: Collection[str]) -> None:
+        """Forget the discovered addresses of other nodes than these, and other external addresses."""
+        self._external = {key: each for key, each in self._external.items() if each in externals}
+        self._table = {
+            address: each
+            for address, each in self._table.items()
+            if each.node_id in node_ids or address in self.addresses or address == self.leader
+        }
+
     def leads(self, address: str, node_id: str = "") -> None:
         """Take note that a node named this one as the leader, or that it said so itself."""
+        address = self.resolve(address)
         if node_id or address not in self._table:
             self.learn(address, node_id)
         self.leader = address if address in self._table else None

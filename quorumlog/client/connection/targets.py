@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.endpoints import Endpoints, Route, Target
+from quorumlog.client.connection.stale_reads import is_stale_refusal
 
 _Answer = TypeVar("_Answer")
 
@@ -60,7 +61,9 @@ class Targets:
             answer = await attempt(target)
         except QuorumlogError as error:
             del self._waiting_since_s[target.address]
-            if self._names_awaited(error):
+            if self._names_awaited(error) or is_stale_refusal(
+                error
+            ):  # either may change while others are silent
                 self._asked[target.address] = time.monotonic() + SILENCE_S
             raise
         del self._waiting_since_s[target.address]
@@ -73,7 +76,7 @@ class Targets:
             if self._may_ask(target.address, now_s):
                 return target
         left = (each for each in self._endpoints.for_reads(now_s, self._spread) if self._may_ask(each, now_s))
-        address = next(left, None)
+        address = min(left, key=self._asked.__contains__, default=None)  # those that were not asked first
         return None if address is None else Target(address, no_forward=self._leader_by == "leader")
 
     def _may_ask(self, address: str, now_s: float) -> bool:
@@ -81,7 +84,10 @@ class Targets:
 
     def _names_awaited(self, error: QuorumlogError) -> bool:
         """Does a node say that the leader is one that is being asked?"""
-        return isinstance(error, errors.NotLeader) and error.leader_address in self._waiting_since_s
+        return (
+            isinstance(error, errors.NotLeader)
+            and self._endpoints.resolve(error.leader_address) in self._waiting_since_s
+        )
 
     def _is_final(self, error: QuorumlogError) -> bool:
         """True if the race ends with this error: no other node would say anything else."""

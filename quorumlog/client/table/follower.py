@@ -201,7 +201,6 @@ class TableFollower:
     async def _described(self) -> service_pb2.TopicDescription:
         request = service_pb2.DescribeTopicRequest(name=self._topic, after=[self._connection.session])
         answer: service_pb2.TopicResponse = await self._connection.call(request)
-        self._connection.saw(answer.token)  # no replica from before a redaction may serve the load
         return answer.topic
 
     async def _advance(self, consumer: AsyncConsumer[bytes, bytes], counts: Mapping[int, int]) -> None:

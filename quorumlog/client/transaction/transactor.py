@@ -146,6 +146,7 @@ class Transactor:
             return await self._open(deadline)
         self._producer_id, self.mark = response.producer_id, response.mark
         self._identity = _Identity(response.producer_id, response.epoch)
+        self._connection.saw(response.last_token)  # the caller learns of that transaction now
         if self.pending is not None:
             last = response.last_epoch, response.last_number
             self.pending.applied = last == (self.pending.epoch, self.pending.number)

@@ -133,7 +133,7 @@ class Locator:
         """Return the offsets, and the token of the state that they reflect. Raises TopicReplaced."""
         committed = self._options.consistency == "committed"  # whatever the replica has, also of the topic
         described_at = NO_TOKEN if committed else self._connection.topics.described_at(topic)
-        node = self._replicas.chooser(deadline)
+        node = await self._replicas.node(deadline)
         fields = {**self.freshness(described_at), "topic_id": topic_id}
         offsets, token = await look_up(self._connection, topic, wanted, fields, node, deadline)
         return offsets, token.merged(described_at)

@@ -194,6 +194,7 @@ class Reader:
 
     def _arrived(self, cursor: Cursor, response: service_pb2.FetchResponse) -> None:
         first_release.add_token(response)
+        self._connection.saw(response.token)
         self._fetching.arrived(cursor, response)
 
     # Backwards, and the backlog of many partitions: one request for each response.

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from quorumlog.client.connection.connection import Connection
+from quorumlog.client.connection.connection import Connection, Node
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.proto.deadline import Deadline
 
@@ -18,7 +18,7 @@ _MEASURE_AGAIN_S = 60.0
 
 
 class ReplicaChoice:
-    """Chooses a node for each stream when it starts; a running stream stays where it is.
+    """Chooses a node for each stream when it starts; a running stream stays until its node fails or is stale.
 
     None or "any": any node that answers, another one for each consumer. "leader": the node that leads when
     the stream starts. "nearest": the node with the smallest round trip. Else a node's id or address, and no
@@ -41,21 +41,15 @@ class ReplicaChoice:
 
         Raises UnknownOption, NoLeader, ConnectionFailed, and what `attempt` raises.
         """
-        return await self._connection.ask(attempt, node=await self.chosen(deadline), spread=self._spread)
+        return await self._connection.ask(attempt, node=await self.node(deadline), spread=self._spread)
 
-    async def chosen(self, deadline: Deadline) -> str:
-        """Return the address to read from, or "" if any node will do."""
+    async def node(self, deadline: Deadline) -> Node:
+        """Return "" for any node, the named node's address, or a function that chooses for each attempt."""
         if self._name == "any":
             return ""
-        if self._name == "leader":
-            return await self._connection.leader_address(deadline)
-        if self._name == "nearest":
-            return await self._nearest_address(deadline)
-        self._named = self._named or await self._connection.address_of(self._name, deadline)
-        return self._named
-
-    def chooser(self, deadline: Deadline) -> Callable[[], Awaitable[str]]:
-        """Return a function that gives the address for each attempt: the leader may have changed by then."""
+        if self._name not in ("leader", "nearest"):
+            self._named = self._named or await self._connection.address_of(self._name, deadline)
+            return self._named
         is_first = True
 
         async def choose() -> str:
@@ -63,14 +57,16 @@ class ReplicaChoice:
             if not is_first:
                 self.failed()
             is_first = False
-            return await self.chosen(deadline)
+            if self._name == "leader":
+                return await self._connection.leader_address(deadline)
+            return await self._nearest_address(deadline)
 
         return choose
 
     def failed(self) -> None:
         """Take note that the chosen node has failed: begin with another one, and measure again."""
         self._spread += 1
-        self._nearest = ""
+        self._named = self._nearest = ""
 
     async def _nearest_address(self, deadline: Deadline) -> str:
         async with self._measuring:

@@ -1,0 +1,88 @@
+"""Discovery: keeps the endpoint table in line with the nodes' status responses, and queries several nodes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+
+from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.connection.endpoints import Endpoints
+from quorumlog.client.connection.reaching import LookAt
+from quorumlog.client.connection.stale_reads import is_current
+from quorumlog.proto import service_pb2
+
+
+class Discovery:
+    """Learns which nodes exist, and at which address this client reaches each.
+
+    A node may have an external address beside its advertised one. The address alone does not tell whether it
+    works here: `localhost:9660` means another socket inside a container. So the client uses it only after
+    that node has responded there.
+    """
+
+    def __init__(self, endpoints: Endpoints, look_at: LookAt) -> None:
+        """`look_at` requests a node's own status, and passes it to learn()."""
+        self._endpoints = endpoints
+        self._look_at = look_at
+        self._externals: dict[str, str] = {}  # by node id
+
+    def learn(self, status: service_pb2.StatusResponse, address: str = "") -> None:
+        """Take in a status. `address` is where the node responded, if the status is a local one."""
+        endpoints, is_trusted = self._endpoints, is_current(status)
+        nodes = list(status.addresses) or [  # of a release before 0.3.0
+            service_pb2.NodeAddresses(node_id=each.node_id, client=each.client_address)
+            for each in status.nodes
+        ]
+        is_inside = any(each.client in endpoints.addresses for each in nodes)
+        for node in nodes:
+            if node.client and (is_trusted or endpoints.address_of(node.node_id) is None):
+                endpoints.learn(node.client, node.node_id)
+                self._externals[node.node_id] = "" if is_inside else node.external
+            else:  # a stale node may know an outdated address, which must not replace the node's
+                endpoints.learn(node.client)
+        for own in status.nodes if address else ():
+            if own.external_address == address:
+                endpoints.use_external(own.node_id, own.client_address, address)
+        if is_trusted and status.addresses:
+            self._externals = {each.node_id: self._externals.get(each.node_id, "") for each in nodes}
+            endpoints.retain(self._externals.keys(), self._externals.values())
+
+    async def try_external(self, timeout_s: float) -> None:
+        """Try the external addresses that are not in use yet."""
+        await first_status(self._look_at, self._untried(), timeout_s, lambda address, status: False)
+
+    async def find_current(self, timeout_s: float) -> tuple[str, service_pb2.StatusResponse] | None:
+        """Return the address and the local status of a node that is in touch with a leader, if any."""
+        addresses = [*(each.address for each in self._endpoints), *self._untried()]
+        return await first_status(self._look_at, addresses, timeout_s, lambda _, status: is_current(status))
+
+    def _untried(self) -> list[str]:
+        in_use = self._endpoints.address_of
+        return [each for node_id, each in self._externals.items() if each not in ("", in_use(node_id))]
+
+
+async def first_status(
+    look_at: LookAt,
+    addresses: Iterable[str],
+    timeout_s: float,
+    is_wanted: Callable[[str, service_pb2.StatusResponse], bool],
+) -> tuple[str, service_pb2.StatusResponse] | None:
+    """Query all addresses concurrently. Return the first wanted response with its address, if any."""
+
+    async def query(address: str) -> tuple[str, service_pb2.StatusResponse]:
+        return address, await look_at(address, timeout_s)
+
+    tasks = [asyncio.create_task(query(address)) for address in addresses]
+    try:
+        for completed in asyncio.as_completed(tasks):
+            try:
+                address, status = await completed
+            except QuorumlogError:
+                continue
+            if is_wanted(address, status):
+                return address, status
+        return None
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

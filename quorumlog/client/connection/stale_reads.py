@@ -1,0 +1,99 @@
+"""StaleReads: decides whether a read may be served by a stale node.
+
+Reads set `require_current`, so a stale node refuses them and the client tries another one. A refusal also
+starts a watch on all nodes. While the watch finds no current node, typically for lack of a majority, reads
+omit the field and the client logs a warning.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from quorumlog.client.base import errors
+from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.link import ResponseStream
+from quorumlog.proto import service_pb2
+from quorumlog.proto.protocol import STALENESS_MS
+
+log = logging.getLogger("quorumlog.client")
+
+READS: Final = frozenset(
+    getattr(service_pb2, name)
+    for name, message in service_pb2.DESCRIPTOR.message_types_by_name.items()
+    if "require_current" in message.fields_by_name
+)
+_POLL_S: Final = 0.5  # also before the first poll: nodes recover from a common pause sooner
+_WARN_S: Final = 60.0
+
+
+def is_stale_refusal(error: errors.QuorumlogError) -> bool:
+    """Return whether a node refused a read because it is stale."""
+    return isinstance(error, errors.NotCaughtUp) and STALENESS_MS in error.metadata
+
+
+def is_current(status: service_pb2.StatusResponse) -> bool:
+    """Return whether the node that sent this status is in touch with a leader."""
+    return bool(status.leader_id) and not status.stale
+
+
+class StaleReads:
+    """The policy of one client. It sends no request until a node refuses a read."""
+
+    def __init__(self, has_current_node: Callable[[], Awaitable[bool]]) -> None:
+        self._has_current_node = has_current_node
+        self._is_allowed = False
+        self._streams: WeakKeyDictionary[ResponseStream, None] = WeakKeyDictionary()  # see opened()
+        self._watch: asyncio.Task[None] | None = None
+        self._warned_s = -math.inf
+
+    def prepare(self, request: Any, target: Target) -> None:
+        """Set `require_current` for the next attempt, if the request is a read."""
+        if type(request) not in READS:
+            return
+        request.require_current = not (self._is_allowed or target.accepts_stale)
+        if request.require_current or time.monotonic() < self._warned_s + _WARN_S:
+            return
+        if getattr(request, "consistency", None) == service_pb2.CONSISTENCY_LINEARIZABLE:
+            return  # it fails instead
+        self._warned_s = time.monotonic()
+        cause = "no reachable node is in touch with a majority"
+        if not self._is_allowed:
+            cause = f"the selected node at {target.address} is lagging or has no leader"
+        log.warning("reads may be stale: %s. See `quorumlog cluster status`", cause)
+
+    def opened(self, request: Any, stream: ResponseStream) -> None:
+        """Remember a stream that has to reconnect as soon as there is a current node."""
+        if self._is_allowed and type(request) in READS:
+            self._streams[stream] = None
+
+    def refused(self) -> None:
+        """Start the watch, because a stale node has refused a read."""
+        if self._watch is None or self._watch.done():
+            self._watch = asyncio.get_running_loop().create_task(self._wait_for_current_node())
+
+    async def close(self) -> None:
+        """Stop the watch."""
+        if self._watch is not None:
+            self._watch.cancel()
+            await asyncio.gather(self._watch, return_exceptions=True)
+
+    async def _wait_for_current_node(self) -> None:
+        try:
+            await asyncio.sleep(_POLL_S)
+            while not await self._has_current_node():
+                self._is_allowed = True
+                await asyncio.sleep(_POLL_S)
+            if self._is_allowed:
+                log.info("a node is in touch with a majority again: reads are current")
+                self._warned_s = -math.inf
+        finally:
+            self._is_allowed = False
+        for stream in list(self._streams):
+            stream.cancel()
+        self._streams.clear()
