@@ -25,12 +25,13 @@ _Result = TypeVar("_Result")
 class ClusterObserver:
     """Sees each node as it describes itself. Used with `async with`.
 
-    Nodes that are stopped or paused are left out. All methods that wait raise TimeoutError, with the statuses
-    seen last, and NodeEnded if a node has ended by itself.
+    Nodes that are stopped, paused or in `removed` are left out. All methods that wait raise TimeoutError,
+    with the statuses seen last, and NodeEnded if a node has ended by itself.
     """
 
     def __init__(self, cluster: ProcessCluster) -> None:
         self._cluster = cluster
+        self.removed: set[str] = set()  # the ids of nodes that are no longer members
         self.client = AsyncClient(
             cluster.servers,
             client_id="observer",
@@ -52,7 +53,7 @@ class ClusterObserver:
             for node_id, status in seen.items():
                 following = [each for each in seen.values() if each.leader_id == node_id]
                 same_term = [each for each in following if each.term == status.term]
-                if status.role == "leader" and 2 * len(same_term) > len(self._cluster):
+                if status.role == "leader" and 2 * len(same_term) > len(self._cluster) - len(self.removed):
                     return status
             return None
 
@@ -64,7 +65,7 @@ class ClusterObserver:
         committed = max((each.commit_index for each in (await self.statuses()).values()), default=0)
 
         def applied(seen: Statuses) -> Statuses | None:
-            is_complete = {node.node_id for node in self._cluster if _answers(node)} <= set(seen)
+            is_complete = {node.node_id for node in self._responsive()} <= set(seen)
             return (
                 seen
                 if is_complete and all(each.applied_index >= committed for each in seen.values())
@@ -75,8 +76,12 @@ class ClusterObserver:
 
     async def statuses(self) -> Statuses:
         """Return the status of each node that answers."""
-        seen = await asyncio.gather(*(self._status(node) for node in self._cluster if _answers(node)))
+        seen = await asyncio.gather(*(self._status(node) for node in self._responsive()))
         return {status.node_id: status for status in seen if status is not None}
+
+    def _responsive(self) -> list[NodeProcess]:
+        members = (node for node in self._cluster if node.node_id not in self.removed)
+        return [node for node in members if node.is_running and not node.is_paused]
 
     async def _status(self, node: NodeProcess) -> NodeStatus | None:
         with suppress(QuorumlogError, TimeoutError):
@@ -100,10 +105,6 @@ class ClusterObserver:
                 last = "; ".join(map(_in_words, seen.values())) or "no node answers"
                 raise TimeoutError(f"{what}: not within {timeout_s:g} s; seen last: {last}")
             await asyncio.sleep(_LOOK_AGAIN_S)
-
-
-def _answers(node: NodeProcess) -> bool:
-    return node.is_running and not node.is_paused
 
 
 def _in_words(status: NodeStatus) -> str:

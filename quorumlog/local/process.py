@@ -51,6 +51,7 @@ class NodeProcess:
         self.config = directory / f"{node_id}.toml"
         self.log = directory / f"{node_id}.log"
         self.environment: dict[str, str] = {}  # more variables for the next starts
+        self.entry_point = ["quorumlog.node"]  # the module to run, and its first arguments
         self.is_paused = False
         self._process: subprocess.Popen[bytes] | None = None
         self._log_start = 0  # bytes of the log that earlier starts have written
@@ -105,7 +106,7 @@ class NodeProcess:
         if self.addresses.kafka:
             require("kafka", "the Kafka listener")
         assert not self.is_running, f"{self.node_id} is running already"
-        child = python_child("quorumlog.node", "--config", str(self.config))
+        child = python_child(*self.entry_point, "--config", str(self.config))
         launcher = [child.command[0], "-I", "-S", "-c", _LAUNCHER, str(os.getpid())]
         with self.log.open("ab") as log:
             self._log_start = log.tell()

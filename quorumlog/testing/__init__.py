@@ -4,13 +4,15 @@ They are installed with quorumlog, and pytest finds them without an import:
 
     quorumlog_embedded    an empty log inside the test's process; a new one for each test, in milliseconds
     quorumlog_cluster     three real node processes, started once per session. Each test has its own topics,
-                          and may kill, pause and cut off nodes: the fixture repairs them after the test
+                          and may inject process, disk and network faults: the fixture undoes them afterwards
     quorumlog_kafka       one node process for Kafka clients; quorumlog_kafka_cluster: three, with the faults
 
     plugin.py       the fixtures
     cluster.py      LocalCluster: the processes and their faults
     kafka.py        KafkaCluster: a LocalCluster with Kafka listeners
     relay.py        Relay: the network between them
+    disk.py         DiskFaults: the faults of one disk
+    node.py         the entry point of the node processes, which applies the disk faults
 
 Without pytest: `with LocalCluster(directory) as cluster`. A fixture loads quorumlog when a test uses it.
 """

@@ -1,15 +1,18 @@
-"""LocalCluster: node processes on this machine that a test can kill, pause and cut off from each other."""
+"""LocalCluster: node processes on this machine with process, disk and network faults."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
 import itertools
+import math
 import random
 import secrets
+import shutil
 import sys
 from collections.abc import Coroutine, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar
@@ -20,6 +23,7 @@ from quorumlog.local.addresses import free_addresses, with_kafka
 from quorumlog.local.cluster import STOP_TIMEOUT_S, ProcessCluster
 from quorumlog.local.observer import SETTLED_S, ClusterObserver
 from quorumlog.local.process import NodeEnded
+from quorumlog.testing.disk import DiskFaults
 from quorumlog.testing.relay import Relay
 
 _TRIES: Final = 5  # a port that was free when it was chosen may be taken when a node binds it
@@ -38,7 +42,7 @@ class LocalCluster:
                 producer.send(topic, b"after")
 
     - A node keeps its ports and its data across restarts.
-    - Clients can always reach every running node; partition() only affects traffic between nodes.
+    - Clients can always reach every running node; network faults only affect traffic between nodes.
     - leader() and caught_up() are coroutines, and their wait_* versions block. Any thread may call either. On
       a timeout, they raise TimeoutError with the last status of the nodes.
     """
@@ -75,6 +79,7 @@ class LocalCluster:
         """Undo all faults, close the clients and delete the topics. The fixture does so after each test."""
         self.heal()
         for node in self._nodes:
+            self.repair_disk(node.node_id)
             if node.is_paused:
                 self.resume(node.node_id)
         clients, self._clients = self._clients, []
@@ -84,6 +89,8 @@ class LocalCluster:
         if ended := [node.node_id for node in self._nodes if not node.is_running]:
             self.start(*ended)
         self.wait_leader()
+        for node_id in sorted(self._observing().removed):
+            self.rejoin(node_id)
         topics, self._topics = self._topics, []
         self._thread.run(self._delete(topics))
 
@@ -102,6 +109,10 @@ class LocalCluster:
     def address(self, node_id: str) -> str:
         """Return the client address of one node."""
         return self._nodes[node_id].client_address
+
+    def http_address(self, node_id: str) -> str:
+        """Return the address of one node's web page and metrics."""
+        return self._nodes[node_id].addresses.http
 
     def client(self) -> Client:
         """Return a connected client. The fixture closes it after the test, if the test does not."""
@@ -169,24 +180,91 @@ class LocalCluster:
     def partition(self, *groups: Iterable[str]) -> None:
         """Partition the network: block all traffic between nodes of different groups until heal().
 
-        Nodes that are in none of the groups form one more group.
+        Nodes that are in none of the groups form one more group. It replaces all earlier network faults.
         """
         sides = [set(group) for group in groups]
         named = set().union(*sides)
-        unknown = named - set(self.node_ids)
-        if unknown:
-            raise ValueError(f"no nodes: {', '.join(sorted(unknown))}; there are {', '.join(self.node_ids)}")
+        self._check_nodes(*named)
         sides.append(set(self.node_ids) - named)
         links = [
             (one, other) for side in sides for one in side for other in self.node_ids if other not in side
         ]
         self._obey({"heal": True, "links": links, "shape": {"hold": True}})
 
+    def isolate(self, node_id: str) -> None:
+        """Cut a node off from its peers until heal(). Clients still reach it."""
+        self._obey({"links": self._links_of(node_id), "shape": {"hold": True}})
+
+    def block_link(self, source: str, target: str) -> None:
+        """Block the traffic from `source` to `target` until heal(), but not the opposite direction."""
+        self._check_nodes(source, target)
+        if source == target:
+            raise ValueError(f"target: expected another node than the source, got {target} for both")
+        self._obey({"links": [(source, target)], "shape": {"hold": True}})
+
+    def slow_link(self, node_id: str, delay_s: float = 0.0, *, bytes_per_s: float = math.inf) -> None:
+        """Add latency to a node's links with its peers, or limit their bandwidth, until heal().
+
+        Both values apply to each link and each direction.
+        """
+        if not 0 <= delay_s < math.inf:
+            raise ValueError(f"delay_s: expected a finite number of at least 0, got {delay_s}")
+        if not bytes_per_s > 0:
+            raise ValueError(f"bytes_per_s: expected more than 0, got {bytes_per_s}")
+        if not delay_s and bytes_per_s == math.inf:
+            raise ValueError("slow_link() needs delay_s or bytes_per_s")
+        self._obey({"links": self._links_of(node_id), "shape": {"delay_s": delay_s, "rate": bytes_per_s}})
+
     def heal(self) -> None:
-        """Remove the network partition."""
+        """Undo all network faults."""
         self._obey({"heal": True})
 
+    def fill_disk(self, node_id: str) -> None:
+        """Make a node's disk full until repair_disk(): it cannot append to its log. It uses no space."""
+        path = self._disk_faults(node_id)
+        replace(DiskFaults.load(path), is_full=True).save(path)
+
+    def slow_disk(self, node_id: str, delay_s: float = 1.0) -> None:
+        """Delay each fsync of a node until repair_disk(). With `math.inf`, the disk hangs."""
+        if not delay_s >= 0:
+            raise ValueError(f"delay_s: expected at least 0, got {delay_s}")
+        path = self._disk_faults(node_id)
+        replace(DiskFaults.load(path), fsync_delay_s=delay_s).save(path)
+
+    def repair_disk(self, node_id: str) -> None:
+        """Undo fill_disk() and slow_disk()."""
+        self._disk_faults(node_id).unlink(missing_ok=True)
+
+    def remove(self, node_id: str) -> None:
+        """Remove a node from the membership. Its process keeps running, and clients still reach it."""
+        self._check_nodes(node_id)
+        self._thread.run(self._observing().client.remove_member(node_id))
+        self._observing().removed.add(node_id)
+
+    def rejoin(self, node_id: str) -> None:
+        """Restart a removed node with an empty data directory, add it, and wait until it is a voter."""
+        if node_id not in self._observing().removed:
+            raise ValueError(f"{node_id} was not removed with remove()")
+        node = self._nodes[node_id]
+        self.kill(node_id)
+        shutil.rmtree(node.data)
+        self.start(node_id)
+        self._thread.run(self._observing().client.add_member(node_id, node.addresses.dialled_by_peers))
+        self._observing().removed.remove(node_id)
+
     # Inside. Coroutines run on the cluster's own thread.
+
+    def _check_nodes(self, *node_ids: str) -> None:
+        if unknown := set(node_ids) - set(self.node_ids):
+            raise ValueError(f"no nodes: {', '.join(sorted(unknown))}; there are {', '.join(self.node_ids)}")
+
+    def _links_of(self, node_id: str) -> list[tuple[str, ...]]:
+        self._check_nodes(node_id)
+        return [link for link in itertools.permutations(self.node_ids, 2) if node_id in link]
+
+    def _disk_faults(self, node_id: str) -> Path:
+        self._check_nodes(node_id)
+        return self._directory.absolute() / f"{node_id}.disk.json"
 
     def _new_nodes(self) -> ProcessCluster:
         addresses = free_addresses(self._count, relays=True)
@@ -194,6 +272,9 @@ class LocalCluster:
 
     def _begin(self) -> None:
         for tries_left in reversed(range(_TRIES)):
+            for node in self._nodes:
+                node.entry_point = ["quorumlog.testing.node", str(self._disk_faults(node.node_id))]
+                self.repair_disk(node.node_id)  # an earlier cluster may have used the directory
             try:
                 self._nodes.configure()
                 self._thread.run(self._open_relay())

@@ -42,10 +42,6 @@ class KafkaCluster(LocalCluster):
         """Return the Kafka address of one node."""
         return self._nodes[node_id].addresses.kafka
 
-    def http_address(self, node_id: str) -> str:
-        """Return the address of one node's web page and metrics."""
-        return self._nodes[node_id].addresses.http
-
     def reset(self) -> None:
         """Undo all faults, and delete all topics and groups. A running consumer may keep its group."""
         super().reset()

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import math
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from quorumlog.client import QuorumlogError, UnknownTopic
 from quorumlog.testing.cluster import LocalCluster
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 
@@ -85,6 +87,69 @@ def test_a_paused_leader_is_replaced(cluster: LocalCluster) -> None:
     cluster.resume(leader)
     cluster.wait_caught_up()
     assert read(cluster, topic, leader) == [b"meanwhile"]
+
+
+def a_follower(cluster: LocalCluster) -> str:
+    cluster.wait_caught_up()
+    return min(set(cluster.node_ids) - {cluster.wait_leader()})
+
+
+@pytest.mark.parametrize(
+    "inject",
+    [
+        LocalCluster.fill_disk,
+        LocalCluster.isolate,
+        pytest.param(lambda cluster, node: cluster.block_link(cluster.wait_leader(), node), id="block_link"),
+        pytest.param(lambda cluster, node: cluster.slow_link(node, 600), id="latency"),
+        pytest.param(lambda cluster, node: cluster.slow_link(node, bytes_per_s=100), id="bandwidth"),
+    ],
+)
+def test_a_sick_follower_lags_until_the_reset(
+    cluster: LocalCluster, inject: Callable[[LocalCluster, str], None]
+) -> None:
+    topic, producer = cluster.topic(), cluster.client().producer()
+    inject(cluster, a_follower(cluster))
+    producer.send(topic, bytes(50_000))
+    with pytest.raises(TimeoutError, match="every node has applied"):
+        cluster.wait_caught_up(timeout_s=0.3)
+    assert all(node.is_running for node in cluster._nodes)
+    cluster.reset()
+    cluster.wait_caught_up()
+
+
+def test_a_node_reports_its_disk_faults(cluster: LocalCluster) -> None:
+    client, follower = cluster.client(), a_follower(cluster)
+    cluster.slow_disk(follower, math.inf)
+    cluster.topic()
+    eventually(lambda: "DISK_STALLED" in str(client.status().node(follower).alarms).upper(), "an alarm")
+    cluster.fill_disk(follower)
+    eventually(lambda: client.status().node(follower).disk_free_bytes == 0, "no free space")
+    cluster.repair_disk(follower)
+    eventually(lambda: not client.status().node(follower).alarms, "the alarms are cleared")
+
+
+def test_a_removed_leader_rejoins_at_the_reset(cluster: LocalCluster) -> None:
+    leader = cluster.wait_leader()
+    cluster.remove(leader)
+    cluster.topic()
+    cluster.wait_caught_up()
+    assert cluster.wait_leader() != leader
+    cluster.reset()
+    cluster.wait_caught_up()
+    assert {each.node_id for each in cluster.client().members() if not each.learner} == set(cluster.node_ids)
+
+
+def test_invalid_faults_are_refused(cluster: LocalCluster) -> None:
+    for message, inject in {
+        "no nodes: n9": lambda: cluster.fill_disk("n9"),
+        "another node": lambda: cluster.block_link("n1", "n1"),
+        "needs delay_s or bytes_per_s": lambda: cluster.slow_link("n1"),
+        "more than 0": lambda: cluster.slow_link("n1", bytes_per_s=0),
+        "at least 0": lambda: cluster.slow_disk("n1", -1),
+        "was not removed": lambda: cluster.rejoin("n1"),
+    }.items():
+        with pytest.raises(ValueError, match=message):
+            inject()
 
 
 async def test_it_is_awaited_too(cluster: LocalCluster) -> None:
