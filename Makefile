@@ -27,7 +27,7 @@ ROUNDS ?= 9
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help setup run test test-python test-pythons test-plain operate chaos simulate bench soak compare check docs format lint types imports generated proto sync monitoring clean coverage fuzz promises mutants test-hosts test-kubernetes
-.PHONY: test-integration test-all release test-languages workers model
+.PHONY: test-integration test-all release test-languages workers model sick-nodes
 
 help:
 	@echo 'make run [INPUT=file] [ONCE=1]   start three nodes, and test them with real input'
@@ -40,6 +40,7 @@ help:
 	@echo 'make test-hosts                  run the how-to for three hosts in containers with systemd: minutes'
 	@echo 'make test-kubernetes             run the how-to for Kubernetes on a real one: minutes; needs root'
 	@echo 'make chaos [MINUTES=2] [SEED=K] [ON=compose|processes] [KILLS=N]   inject faults under load, and check'
+	@echo 'make sick-nodes [ONLY=fault-role,...] [SEED=N]   check that no sick node stalls or misleads a client'
 	@echo 'make drill                       back up a cluster under load, wipe it, restore it, and compare'
 	@echo 'make check                       check format, lint, types, imports, generated code and pages'
 	@echo 'make docs                        build the pages of docs/ in docs/_build/html'
@@ -122,6 +123,10 @@ test-kubernetes: setup
 chaos: setup
 	@$(BIN)/python -m tests.chaos $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED)) \
 		$(if $(ON),--on $(ON)) $(if $(ONLY),--only $(ONLY)) $(if $(KILLS),--kills $(KILLS))
+
+# Each fault on the leader and on a follower, beside every kind of client; prints the table of docs/guarantees.md.
+sick-nodes: setup
+	@$(BIN)/python -m tests.sick_nodes $(if $(ONLY),--only $(ONLY)) $(if $(SEED),--seed $(SEED))
 
 # Back up three nodes under load, wipe them, restore and compare; then lose a majority, and reset.
 .PHONY: drill
