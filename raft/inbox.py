@@ -99,6 +99,10 @@ class Inbox:
         term = self._engine.term
         saves = (message.term > term) + rule.asks_for_vote
         if saves and not self._vote_room.has(saves):
+            if message.term > term and self._engine.leads:  # clients must not wait for a deposed leader
+                self._engine.step_down()
+                self._engine.postpone_election()
+                self._look_around()
             return False  # as if it had been lost
         if message.term < term:
             if rule.term is TermRule.LEADER:

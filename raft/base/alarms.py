@@ -42,6 +42,7 @@ class Alarms:
     def __init__(self, log: Log) -> None:
         self.raised: set[str] = set()
         self.on_change: list[Callable[[], None]] = []
+        self.full_count = 0  # how often DISK_FULL was raised
         self._log = log
         self._fenced: Mapping[SealedFile, Damaged] | None = None  # as it was seen last
         self._unsealed: dict[str, Damaged] = {}  # by file name: found by the sender, in files not sealed yet
@@ -87,6 +88,7 @@ class Alarms:
         elif Alarm.DISK_FULL not in self.raised:
             logger.error("the disk is full, writes are refused until there is room: %s", error)
             self.raised.add(Alarm.DISK_FULL)
+            self.full_count += 1
             self._changed()
 
     def refusal(self) -> errors.NotProposed:

@@ -1,6 +1,6 @@
 """Stages: notes when each entry of this leader is appended, held by a node, committed and applied.
 
-Metrics and traces are made of these times. Replication does not look at them. The stages of a write are
+Metrics, traces and the detection of a slow disk use these times. The stages of a write are
 
     queue      its first command waits to become part of an entry
     sync       the leader writes the entry to its own disk
@@ -52,6 +52,7 @@ class Stages:
 
     def __init__(self, clock: Callable[[], float], node_id: str) -> None:
         """`node_id`: this node's."""
+        self.newest: EntryTimes | None = None  # of this leadership
         self._histograms = {stage: Histogram() for stage in Stage}
         self._total = Histogram()
         self._unmeasured: list[EntryTimes] = []
@@ -74,10 +75,11 @@ class Stages:
     def start_over(self) -> None:
         """A leadership begins, or ends."""
         self._appended.clear()
+        self.newest = None
 
     def appended(self, index: int, queued_s: float, now: float) -> None:
         """An entry was appended from `now` on; its first command came at `queued_s`."""
-        self._appended[index] = EntryTimes(now, {}, 0.0, 0.0, queued_s)
+        self._appended[index] = self.newest = EntryTimes(now, {}, 0.0, 0.0, queued_s)
 
     def held(self, node_id: str, index: int, now: float) -> None:
         """A node has the entries up to `index`."""

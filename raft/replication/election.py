@@ -33,8 +33,11 @@ RETRY: Final = 0.5  # of an election timeout: how soon to ask again after a refu
 class Election:
     """The pre-votes that this node asks for and gives. `asking`: the term that it asks for, or 0."""
 
-    def __init__(self, site: Site, may_save: Callable[[], bool]) -> None:
-        """`may_save`: could this node save the vote that a yes promises?"""
+    def __init__(self, site: Site, may_save: Callable[[], bool], defers: Callable[[], bool]) -> None:
+        """`may_save`: could this node save the vote that a yes promises?
+
+        `defers` says whether other voters should still get the chance to win first.
+        """
         self.asking = 0
         self._node_id = site.config.node_id
         self._engine = site.engine
@@ -45,6 +48,7 @@ class Election:
         self._hard_state = site.hard_state
         self._clock = site.host.clock
         self._may_save = may_save
+        self._defers = defers
         self._sticky_s = STICKY * site.config.election_timeout_s_min
         self._heard_leader_at = -math.inf
         self._granted: set[str] = set()
@@ -100,7 +104,7 @@ class Election:
         """
         self._engine.postpone_election(RETRY)
         self._engine.forget_leader()
-        if not self._hard_state.voter or not self._members.is_voter(self._node_id):
+        if not self._hard_state.voter or not self._members.is_voter(self._node_id) or self._defers():
             return None
         self.asking = self._engine.term + 1
         self._granted = {self._node_id}

@@ -81,6 +81,6 @@ class DiskWatch:
 
     def _handed_over(self, outcome: TransferOutcome) -> None:
         self._is_handing_over = False
-        if isinstance(outcome, RaftError):
+        if isinstance(outcome, RaftError) and self._leader.leads_others:
             logger.error("falling silent, so that the others elect a leader: %s", outcome)
             self._leader.is_silent = True

@@ -7,12 +7,12 @@ even answer any more.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Final
 
 from quorumlog.raft.engine.hard_state import SPARES
 from quorumlog.raft.replication.leader import Leader
 from quorumlog.raft.site import Site
-from quorumlog.raft.upkeep.disk_watch import DiskWatch
 from quorumlog.storage.errors import NoSpace
 
 PREPARE_S: Final = 1.0  # how often the node looks for room, while there is none
@@ -21,16 +21,17 @@ PREPARE_S: Final = 1.0  # how often the node looks for room, while there is none
 class VoteRoom:
     """See the module."""
 
-    def __init__(self, site: Site, leader: Leader, disk_watch: DiskWatch) -> None:
+    def __init__(self, site: Site, leader: Leader, would_block: Callable[[], bool]) -> None:
+        """`would_block` says whether the event loop must not wait for the disk now."""
         self._hard_state = site.hard_state
         self._alarms = site.alarms
         self._leader = leader
-        self._disk_watch = disk_watch
+        self._would_block = would_block
         self._prepare_at = 0.0
 
     def has(self, saves: int = SPARES) -> bool:
         """Can a term or a vote be saved so many times now?"""
-        if self._disk_watch.is_stalled:
+        if self._would_block():
             return False
         try:
             self._hard_state.prepare(saves)

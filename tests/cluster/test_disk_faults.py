@@ -11,6 +11,7 @@ from contextlib import contextmanager
 import grpc
 import pytest
 
+from quorumlog.client import Client
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import EXIT_DIRECTORY_GONE, EXIT_SYNC_FAILED
@@ -202,39 +203,41 @@ def test_a_follower_with_a_full_disk_does_not_stop_the_others_and_catches_up(
         check_logs_are_equal(cluster)
 
 
-def test_a_leader_with_a_full_disk_still_leads_and_resumes(start_cluster: StartCluster) -> None:
-    """Row 13: refused with RESOURCE_EXHAUSTED by the leader, taken by the same one later."""
+def test_a_leader_with_a_full_disk_hands_over_and_a_producer_sees_no_error(
+    start_cluster: StartCluster,
+) -> None:
+    """Row 13: the producer retries NO_SPACE, and each record is written once."""
     cluster = start_cluster(settings=SMALL_SEGMENTS, serving=False)
     with small_disk(cluster, "n3") as disk:
         cluster.start()
         lead(cluster, "n3")
         cluster.replica("n3").create_topic(TOPIC)
-        taken = 0
-        disk.fill()
-        while is_taken(cluster.replica("n3")):
-            taken += len(BATCH)
-        assert len(cluster.replica("n3").values(TOPIC)) == taken
+        with Client(cluster["n3"].client_address) as client, client.producer() as producer:
+            disk.fill()
+            offsets = [producer.send(TOPIC, os.urandom(200_000)).offset for _ in range(30)]
+        assert offsets == list(range(30))
+        assert cluster.wait_for_leader(["n1", "n2"]) != "n3"
         disk.free()
-        eventually(lambda: is_taken(cluster.replica("n3")), "writes are taken again")
-        assert len(cluster.replica("n3").values(TOPIC)) == taken + len(BATCH)
         check_logs_are_equal(cluster)
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.slow
-def test_a_slow_disk_costs_no_leadership_and_a_slow_follower_no_time(
+def test_a_slow_disk_causes_an_election_only_on_the_leader(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str
 ) -> None:
     """Row 37: every fsync takes half a second longer on one node."""
     cluster, shim = shims
     leader = cluster.wait_for_leader()
     victim = leader if role == "leader" else cluster.followers()[0]
+    others = [node.node_id for node in cluster if node.node_id != victim]
     term = cluster.replica(leader).status().term
     shim[victim].sync_us = 500_000
     with Load("load", cluster.bootstrap_servers, TOPIC) as load:
         load.wait_for_more(500, units=120)
-        assert cluster.wait_for_leader() == leader
-        assert cluster.replica(leader).status().term == term, "no node stood for election"
+        leader = cluster.wait_for_leader(others)
+        assert leader in others
+        assert (cluster.replica(leader).status().term > term) == (role == "leader")
         shim[victim].sync_us = 0
         promised = load.finish()
     for node in cluster:

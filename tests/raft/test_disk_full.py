@@ -147,7 +147,8 @@ class TestWrites:
         """Row 13."""
         cluster = grown(segments=3)
         leader = cluster.await_leader()
-        fill(leader)
+        for node in cluster.nodes.values():
+            fill(node)
         refused = 0
         while not refused:
             outcomes = cluster.propose(leader, 3000)
@@ -156,7 +157,8 @@ class TestWrites:
         assert "DISK_FULL" in up(leader).alarms.raised
         for index in range(1, up(leader).engine.applied_index + 1):
             up(leader).log.read(index)
-        empty(leader)
+        for node in cluster.nodes.values():
+            empty(node)
         cluster.run_until(lambda: writes(cluster))
         assert up(leader).alarms.raised == set()
         cluster.run_until(cluster.converged)

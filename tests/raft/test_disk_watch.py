@@ -113,7 +113,8 @@ def test_without_a_majority_that_holds_its_entries_a_leader_stays(cluster: Clust
 def test_a_slow_disk_is_no_stalled_one(cluster: Cluster) -> None:
     leader = settled(cluster)
     cluster.run_until(cluster.converged)
-    leader.disk_delay = (1.0, 1.5)
+    for node in cluster.nodes.values():
+        node.disk_delay = (1.0, 1.5)
     for _ in range(20):
         cluster.propose(leader)
         cluster.run(1.0)

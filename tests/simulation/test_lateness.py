@@ -183,7 +183,7 @@ def test_nothing_is_slept_over() -> None:
     cluster = Forgetful(None)
     live(cluster)
     schedule = up(cluster.await_leader()).schedule
-    assert {*schedule.parts, *schedule.replication} == {*PARTS, "snapshots"}
+    assert {*schedule.parts, *schedule.replication} == {*PARTS, "snapshots", "leaderless"}
 
 
 @pytest.mark.integration
