@@ -62,9 +62,24 @@ def test_module_level_name_exists(name: str) -> None:
 
 def test_the_engine_and_everything_around_it_go_by_one_clock() -> None:
     """Its own differs from Python's by up to 0.05 %: a node compares its deadlines with the latter."""
-    program = "import time, quorumlog.raft.consensus, pysyncobj.syncobj as engine\n"
-    program += "assert engine.monotonicTime is time.monotonic"
+    program = "import time, quorumlog.raft.consensus, quorumlog.raft.engine.engine as engine\n"
+    program += "assert engine.syncobj_module.monotonicTime is time.monotonic"
     subprocess.run([sys.executable, "-c", program], check=True)  # simulations of this process have their own
+
+
+def test_an_application_can_use_pysyncobj_beside_an_embedded_log(tmp_path: Path) -> None:
+    program = """
+import sys, pysyncobj.syncobj as theirs
+before = dict(vars(theirs))
+import quorumlog
+with quorumlog.open(sys.argv[1]) as log:
+    own = theirs.SyncObj(None, [], theirs.SyncObjConf(autoTick=False))
+    own.doTick()
+    log.create_topic("orders")
+    own.destroy()
+assert sys.modules["pysyncobj.syncobj"] is theirs and vars(theirs) == before
+"""
+    subprocess.run([sys.executable, "-c", program, str(tmp_path / "log")], check=True)
 
 
 def test_core_touches_no_internal_that_the_contract_does_not_list() -> None:
