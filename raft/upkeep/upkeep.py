@@ -54,6 +54,7 @@ class Upkeep:
         cluster_clock: ClusterClock,
         repaired: Callable[[], None],
         is_installing: Callable[[], bool],
+        leader_commit: Callable[[], int],
     ) -> None:
         """`repaired`: a damaged file is whole again. `is_installing`: is the whole log being replaced?"""
         self.confirmations = Confirmations(site.config.directory_id)
@@ -61,7 +62,7 @@ class Upkeep:
         self.retention = Retention(site, leader, cluster_clock)
         self.sealer = Sealer(site)
         self.scrubber = Scrubber(site)
-        self.repairer = Repairer(site, repaired)
+        self.repairer = Repairer(site, repaired, leader_commit)
         self.completer = Completer(site, is_installing)
         self.segment_server = SegmentServer(site)
         self.archive_keeper = ArchiveKeeper(site)

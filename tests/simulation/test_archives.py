@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import logging
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any, TypeVar
@@ -291,3 +292,33 @@ def test_a_node_that_lacks_files_does_not_make_it_safe_to_stop_another() -> None
     play.cluster.run(3.0)
     assert play.cluster.converged()
     assert not play.do(play.client.check_stop(play.other.name)).safe
+
+
+def test_a_file_that_a_later_entry_replaces_is_not_reported_as_lost(caplog: pytest.LogCaptureFixture) -> None:
+    logging.disable(logging.NOTSET)
+    play = Compacted()
+    node = play.follower
+    play.fill()
+    play.settle()
+    node.kill()
+    play.cluster.network.intercept = lambda _, to, message: (
+        to == node.name and message.HasField("append_entries")
+    )
+    node.start()
+    play.cluster.run(3.0)
+    assert node.replica.log.archive.lacks_any, "its snapshot names a file that was deleted"
+    play.cluster.network.intercept = None
+    play.end()
+    assert "no peer has a good copy" not in caplog.text
+
+
+def test_a_file_that_every_node_has_lost_is_reported(caplog: pytest.LogCaptureFixture) -> None:
+    logging.disable(logging.NOTSET)
+    cluster = Compacted().cluster
+    for node in cluster.members():
+        node.kill()
+        for path in files_of(node):
+            node.disk.unlink(path)
+        node.start()
+    cluster.run_until(lambda: "no peer has a good copy" in caplog.text)
+    cluster.close()

@@ -45,8 +45,13 @@ _ORDER: Final = ("log", "index", "view", "state", "data")
 class Repairer:
     """Repairs fenced files. `tick`, `on_chunk` and the worker's callbacks come on one thread."""
 
-    def __init__(self, site: Site, repaired: Callable[[], None]) -> None:
-        """`repaired` is called after each fence that was lifted."""
+    def __init__(self, site: Site, repaired: Callable[[], None], leader_commit: Callable[[], int]) -> None:
+        """`repaired` is called after each fence that was lifted.
+
+        `leader_commit` returns the highest commit index that a leader has sent.
+        """
+        self._engine = site.engine
+        self._leader_commit = leader_commit
         self._log = site.log
         self._sessions = site.peers.sessions
         self._worker = site.host.seal_worker
@@ -57,6 +62,7 @@ class Repairer:
         self._copy: Copy | None = None
         self._not_before: dict[SealedFile, float] = {}
         self._given_up: set[SealedFile] = set()  # no peer has them, and the log says so
+        self._report_after: dict[SealedFile, int] = {}  # by missing file: the entry to apply first
         self._is_stopped = False
 
     @property
@@ -103,6 +109,7 @@ class Repairer:
     def _begin(self, now: float) -> None:
         wanted = self._wanted
         self._not_before = {file: moment for file, moment in self._not_before.items() if file in wanted}
+        self._report_after = {file: index for file, index in self._report_after.items() if file in wanted}
         due = [file for file in wanted if self._not_before.get(file, now) <= now]
         if due:
             self._file = min(due, key=place_in_queue)
@@ -120,6 +127,15 @@ class Repairer:
             self._repaired()
         elif file in self._wanted:
             self._not_before[file] = self._clock() + RETRY_S
+
+    def _is_still_needed(self, file: SealedFile) -> bool:
+        """Rule out an archive file that the peers have deleted for an entry not yet applied here."""
+        if file in self._log.fenced:
+            return True
+        if self._engine.leader_id is None or file.base not in self._log.archive.differences.lacking:
+            return False
+        newest = max(self._log.last_index, self._leader_commit())
+        return self._engine.applied_index >= min(newest, self._report_after.setdefault(file, newest))
 
     # The scripts -----------------------------------------------------------------------------
 
@@ -142,8 +158,8 @@ class Repairer:
             tried.add(peer_id)
             if (yield from self._repair_from(peer_id, file)):
                 return True
-        if tried and file not in self._given_up:  # it may take days until another peer is there
-            self._given_up.add(file)
+        if tried and file not in self._given_up and self._is_still_needed(file):
+            self._given_up.add(file)  # it may take days until another peer is there
             logger.error("%s: no peer has a good copy; asking again every %.0f s", file.name, RETRY_S)
         return False
 
