@@ -123,6 +123,7 @@ class Statuses:
             members=sorted_members(self._consensus.members),
             not_voting=self._consensus.why_not_voting or "",
             stale=self._fitness.why_stale,
+            cluster_id=self._machine.birth_id,
             external_address=self._external_address,
             http_address=self.http_address,
             wire_address=self.wire_address,
