@@ -141,9 +141,9 @@ def _arguments(method: Method) -> str:
 
 
 def _with_comments(source: Source, node: ast.stmt) -> str:
-    """Return a statement with the comments right above it."""
+    """Return a statement with its decorators and the comments right above it."""
     first = node.lineno
-    while source.lines(first - 1, first - 1).strip().startswith("#"):
+    while source.lines(first - 1, first - 1).strip().startswith(("#", "@")):
         first -= 1
     return source.lines(first, node.end_lineno or 0)
 

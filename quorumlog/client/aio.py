@@ -6,14 +6,17 @@ import asyncio
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property, partial
+from threading import RLock
 from types import TracebackType
-from typing import Any
+from typing import Any, TypeVar
 
 from quorumlog.client.admin.cluster import AsyncClusterAdmin
 from quorumlog.client.admin.groups import AsyncGroupAdmin
 from quorumlog.client.admin.topics import AsyncTopicAdmin
 from quorumlog.client.base import arguments, forking
+from quorumlog.client.base.callback_lock import exclusive
 from quorumlog.client.base.options import CLIENT_NAMES, CONSUMER_NAMES, PRODUCER_NAMES, with_given
 from quorumlog.client.base.records import K, V
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
@@ -46,6 +49,8 @@ from quorumlog.proto import dead_letters as letter_headers
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import READY, TOPIC_HEADER
 from quorumlog.proto.protocol import DEFAULT_SERVERS, MIB, RECORD_BYTES_MAX
+
+_Options = TypeVar("_Options", ProducerOptions, TransactionOptions)
 
 
 class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
@@ -108,6 +113,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         return TransactorPool(self._connection)
 
     _shared_producer = cached_property(lambda self: self.producer())  # of all queues and tables
+    _callback_lock: RLock | None = None  # set by a blocking client, whose callbacks run in several threads
     _process = 0  # the one that connected it; the copy in a forked child is not connected
 
     def __repr__(self) -> str:
@@ -207,7 +213,8 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `partitioner`: takes the key (bytes or None) and the partition count, and returns a partition. The
         default is Kafka's murmur2 hash of the key.
         `on_delivery`: called for each record with (None, RecordMetadata), or with the error and metadata
-        whose offset is -1. It runs on the event loop and must not block. flush() still raises for failures.
+        whose offset is -1. With asyncio it runs on the event loop and must not block; a blocking producer
+        runs it in a background thread. flush() still raises for failures.
         `key_serializer`, `value_serializer`: convert a key or value to bytes. They are not called for None.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises UnknownOption, which suggests the closest valid name.
@@ -227,7 +234,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             value_serializer,
         )
         given = with_given(options, config or {}, PRODUCER_NAMES)
-        return AsyncProducer(self._connection, given)
+        return AsyncProducer(self._connection, self._with_locks(given))
 
     def consumer(
         self,
@@ -488,11 +495,10 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `store`: a file that persists the table across restarts. None keeps the table in memory.
         """
         serdes = Serdes(
-            key_serializer,
-            value_serializer,
-            key_deserializer,
-            value_deserializer,
-            self._connection.callback_lock,
+            exclusive(key_serializer, self._callback_lock),
+            exclusive(value_serializer, self._callback_lock),
+            exclusive(key_deserializer, self._callback_lock),
+            exclusive(value_deserializer, self._callback_lock),
         )
         return AsyncTable(self, topic, MemoryStore() if store is None else FileStore(store), serdes)
 
@@ -514,6 +520,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
 
         `timeout_ms`: the time limit for the commit; None uses the client's `request_timeout_ms`.
         """
+        partitioner = exclusive(partitioner, self._callback_lock)
         options = TransactionOptions(compression_type, partitioner, key_serializer, value_serializer)
         return AsyncTransaction(self._connection, self._transactors, options, timeout_ms)
 
@@ -532,7 +539,16 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `name`: identifies the outbox across restarts, in 1 to 249 bytes. The cluster stores it with its mark.
         """
         options = TransactionOptions(compression_type, partitioner, key_serializer, value_serializer)
+        options = self._with_locks(options)
         return AsyncOutbox(self._connection, arguments.text("name", name), options, delivery_timeout_ms)
+
+    def _with_locks(self, options: _Options) -> _Options:
+        return replace(
+            options,
+            partitioner=exclusive(options.partitioner, self._callback_lock),
+            key_serializer=exclusive(options.key_serializer, self._callback_lock),
+            value_serializer=exclusive(options.value_serializer, self._callback_lock),
+        )
 
 
 def connection_of(client: AsyncClient) -> Connection:

@@ -17,6 +17,7 @@ class JsonSerializer:
     """Encodes a value as compact UTF-8 JSON. `default` has the same meaning as in json.dumps()."""
 
     def __init__(self, default: Callable[[Any], Any] | None = None) -> None:
+        self._default = default  # the application's code: see is_user_code()
         self._encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=default).encode
 
     def __call__(self, value: Any) -> bytes:

@@ -8,18 +8,19 @@ Generated from the asynchronous classes and sync.py.in by `make sync`.
 
 from __future__ import annotations
 
-import asyncio
 import datetime as dt
 import os
 import re
+import time
 import weakref
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from types import TracebackType
 from typing import (
     Any,
     Generic,
     Literal,
+    TypeVar,
 )
 
 from quorumlog.client.admin.comparing import Comparison, SegmentSum
@@ -42,14 +43,18 @@ from quorumlog.client.admin.describe_groups import (
 )
 from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.aio import AsyncClient, connection_of
+from quorumlog.client.base import arguments
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
 from quorumlog.client.base.arguments import (
     HeadersArgument,
     Timestamp,
     function,
 )
+from quorumlog.client.base.callback_lock import callback_lock
+from quorumlog.client.base.callback_thread import CallbackThread
 from quorumlog.client.base.duration import Duration
-from quorumlog.client.base.errors import ClientClosed, QuorumlogError
+from quorumlog.client.base.errors import ClientClosed, GuardFailed, QuorumlogError
+from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.records import K, Record, RecordBatch, V
@@ -72,7 +77,7 @@ from quorumlog.client.producer.deliveries import (
 from quorumlog.client.producer.inbox import Inbox
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.client.producer.partitioner import Partitioner
-from quorumlog.client.producer.producer import AsyncProducer
+from quorumlog.client.producer.producer import ABORT_FLUSH_S, AsyncProducer, checked_end
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.queue.view import QueuedRecord, QueuePart
@@ -93,6 +98,17 @@ from quorumlog.proto.token import Token
 # Iterating has so many records handed over at once: a look into the event loop's thread costs about 50 us.
 _AT_ONCE = 1000
 
+# Backpressure: submit() waits while this many batches are waiting for on_delivery.
+_CALLBACK_BACKLOG_MAX = 100
+
+_Metadata = TypeVar("_Metadata")
+
+
+async def _delivered(
+    submit: Callable[..., Awaitable[Iterable[Awaitable[_Metadata]]]], *given: object
+) -> list[_Metadata]:
+    return [await delivery for delivery in await submit(*given)]
+
 
 class Producer(Surface, Generic[K, V], written_out=("submit",)):
     """Sends records. Create it with Client.producer(); leaving its `with` block flushes it.
@@ -108,6 +124,7 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         self._thread = thread
         self._producer = producer
         self._inbox = Inbox(thread, producer)
+        self._callbacks = producer._callbacks = CallbackThread("quorumlog-on-delivery")
 
     def __repr__(self) -> str:
         return repr(self._producer).replace(AsyncProducer.__name__, type(self).__name__, 1)
@@ -118,7 +135,8 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._thread.end(self._producer.__aexit__(kind, error, trace))
+        with _then_callbacks([self._callbacks], error):
+            self._thread.end(self._producer.__aexit__(kind, error, trace))
 
     def send(
         self,
@@ -141,11 +159,20 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         EncodingFailed, or DeliveryTimeout, whose `outcome_unknown` says whether the record may have been
         appended.
         """
-        if expected_end is not None or not self._thread.is_ready:
-            return self._thread.run(
-                self._producer.send(topic, value, key, headers, partition, timestamp_ms, expected_end)
-            )
-        return self._inbox.send(topic, self._producer._checked(value, key, headers, partition, timestamp_ms))
+        if not (is_ready := self._thread.is_ready):
+            self._thread.check_process()
+        record = self._producer._checked(value, key, headers, partition, timestamp_ms)
+        try:
+            if is_ready and expected_end is None:
+                metadata = self._inbox.send(topic, record)
+            else:
+                end = None if expected_end is None else checked_end(expected_end, partition)
+                metadata = self._thread.call(self._producer._send, topic, record, end)
+        except QuorumlogError:
+            self._callbacks.wait()
+            raise
+        self._callbacks.wait()
+        return metadata
 
     def submit(
         self,
@@ -163,13 +190,13 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         arguments are those of send(); for `on_delivery`, see client.producer().
         """
         try:
-            if not self._thread.is_ready:
-                return self._thread.run(
-                    self._producer.submit(topic, value, key, headers, partition, timestamp_ms, on_delivery)
-                )
+            if not (is_ready := self._thread.is_ready) or self._callbacks.backlog > _CALLBACK_BACKLOG_MAX:
+                _before_submit(self)
             if on_delivery is not None:
                 function("on_delivery", on_delivery)
             record = self._producer._checked(value, key, headers, partition, timestamp_ms)
+            if not is_ready:
+                return self._thread.call(self._inbox.submit_on_loop, topic, record, on_delivery)
             return self._inbox.submit(topic, record, on_delivery)
         except Exception as error:
             shorten(error)
@@ -187,7 +214,10 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         This is the fastest way to send. Without `partition`, batches rotate through the partitions. Use
         send_records() for keys, headers, individual timestamps or trace propagation.
         """
-        return self._thread.run(self._producer.send_many(topic, values, partition, timestamp_ms))
+        _before_submit(self)
+        given = topic, self._producer._contents(values), partition, timestamp_ms
+        with _then_callbacks([self._callbacks]):
+            return self._thread.run(_delivered(self._producer._submit_values, *given))
 
     def submit_many(
         self,
@@ -203,13 +233,16 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         If any value is invalid, none is buffered. `accepted` is a list to which each delivery is appended as
         soon as its values are buffered, so that you know them even if this call fails or is cancelled.
         """
-        return self._thread.run(
-            self._producer.submit_many(topic, values, partition, timestamp_ms, accepted=accepted)
-        )
+        _before_submit(self)
+        given = topic, self._producer._contents(values), partition, timestamp_ms
+        return self._thread.call(self._producer._submit_values, *given, accepted)
 
     def send_records(self, topic: str, records: Iterable[ProducerRecord[K, V]]) -> list[RecordMetadata]:
         """Send ProducerRecord tuples in order, and return their metadata once all are acknowledged."""
-        return self._thread.run(self._producer.send_records(topic, records))
+        _before_submit(self)
+        checked = self._producer._all_checked(records)
+        with _then_callbacks([self._callbacks]):
+            return self._thread.run(_delivered(self._producer._submit_checked, topic, checked))
 
     def submit_records(
         self,
@@ -222,7 +255,9 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
 
         If any record is invalid, none is buffered. For `accepted`, see submit_many().
         """
-        return self._thread.run(self._producer.submit_records(topic, records, accepted=accepted))
+        _before_submit(self)
+        checked = self._producer._all_checked(records)
+        return self._thread.call(self._producer._submit_checked, topic, checked, accepted)
 
     def flush(self, timeout_ms: int | None = None) -> None:
         """Wait until all records buffered so far are acknowledged.
@@ -230,17 +265,50 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         Raises DeliveryFailed if a delivery has failed since the last flush and nobody has requested its
         result. Raises DeliveryTimeout after `timeout_ms`; the remaining records stay in flight.
         """
-        self._thread.run(self._producer.flush(timeout_ms))
+        wait_s = None if timeout_ms is None else arguments.timeout_s(timeout_ms)
+        with _then_callbacks([self._callbacks], within_s=wait_s):
+            self._thread.run(self._producer.flush(timeout_ms))
 
     def close(self) -> None:
         """Flush and close the producer. Raises the errors of flush()."""
-        self._thread.end(self._producer.close())
+        with _then_callbacks([self._callbacks]):
+            self._thread.end(self._producer.close())
 
     @property
     def pending(self) -> int:
         """The number of records that are buffered or in flight."""
         self._inbox.settle()
         return self._producer.pending
+
+
+def _before_submit(producer: Producer[Any, Any]) -> None:
+    producer._thread.check_process()
+    if producer._callbacks.backlog > _CALLBACK_BACKLOG_MAX:
+        producer._callbacks.wait()
+
+
+@contextmanager
+def _then_callbacks(
+    threads: Iterable[CallbackThread], error: BaseException | None = None, within_s: float | None = None
+) -> Iterator[None]:
+    """Wait for on_delivery after the block: briefly after the caller's `error`, and not after Ctrl-C."""
+    within_s = within_s if error is None else ABORT_FLUSH_S
+    began_s = time.monotonic()
+    try:
+        yield
+    except BaseException as raised:
+        if not isinstance(raised, QuorumlogError):
+            threads = ()
+        raise
+    finally:
+        spent_s = time.monotonic() - began_s if error is None else 0.0
+        for thread in threads:
+            thread.wait(None if within_s is None else within_s - spent_s)
+
+
+def _callbacks_of(client: AsyncClient) -> list[CallbackThread]:
+    producers = list(connection_of(client).producers)
+    return [each._callbacks for each in producers if isinstance(each, AsyncProducer) and each._callbacks]
 
 
 class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbatch")):
@@ -448,17 +516,6 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         A time is a datetime, milliseconds since the Unix epoch, or an age such as "-1h30m" or a timedelta.
         """
         return self._thread.run(self._consumer.offsets_for_times(times))
-
-
-def _in_thread(callback: OnPartitions | None) -> OnPartitions | None:
-    """Return a callback that may use the synchronous client: it must not run on the loop's thread."""
-    if callback is None:
-        return None
-
-    async def call(partitions: list[TopicPartition]) -> None:
-        await asyncio.to_thread(callback, partitions)
-
-    return call
 
 
 def _let_go(thread: LoopThread, consumer: AsyncConsumer[Any, Any] | AsyncQueue[Any, Any]) -> None:
@@ -673,9 +730,9 @@ class Outbox(Surface, Generic[K, V]):
         Raises AlreadyDone if `mark` is not higher than all earlier marks, and ProducerFenced if another
         process has opened the name. After any other delivery error, no later row is sent: reopen the outbox.
         """
-        return self._thread.run(
-            self._outbox.send(topic, value, key, headers, partition, timestamp_ms, mark=mark)
-        )
+        self._thread.check_process()
+        row, mark = self._outbox._checked(topic, value, key, headers, partition, timestamp_ms, mark)
+        return self._thread.call(self._outbox._send, row, mark)
 
     def submit(
         self,
@@ -920,12 +977,17 @@ class Table(Surface, Generic[K, V]):
 
     def entry(self, key: K, *, consistency: Consistency = "committed") -> TableEntry[V] | None:
         """Like get(), but return a TableEntry, which put() accepts as `if_unchanged`."""
-        found = self._table._peek(key) if consistency == "committed" and self._thread.is_ready else False
-        return self._thread.run(self._table.entry(key, consistency=consistency)) if found is False else found
+        if not (is_ready := self._thread.is_ready):
+            self._thread.check_process()
+        raw = self._table._serdes.key_bytes(key)
+        found = self._table._peek(raw) if consistency == "committed" and is_ready else False
+        if found is False:
+            found = self._thread.call(self._table._stored, raw, consistency)
+        return None if found is None else self._table._serdes.entry(found)
 
     def items(self) -> list[tuple[K, V]]:
         """Return all (key, value) pairs."""
-        return self._thread.run(self._table.items())
+        return self._table._serdes.items(self._thread.call(self._table._all_stored))
 
     def count(self) -> int:
         """Return the number of keys."""
@@ -943,11 +1005,13 @@ class Table(Surface, Generic[K, V]):
         `if_unchanged` makes the write a compare-and-set: pass the result of entry(), even if it is None. If
         the key has changed since, nothing is written and GuardFailed is raised. False writes unconditionally.
         """
-        return self._thread.run(self._table.put(key, value, if_unchanged=if_unchanged))
+        self._thread.check_process()
+        raw, content = self._table._serdes.key_bytes(key), self._table._serdes.value_bytes(value)
+        return self._thread.call(self._table._put, raw, content, if_unchanged)
 
     def delete(self, key: K) -> RecordMetadata:
         """Write a tombstone for a key, whether or not the key exists."""
-        return self._thread.run(self._table.delete(key))
+        return self.put(key, None)
 
     def update(self, key: K, change: Callable[[V | None], Any]) -> V | None:
         """Atomically replace a key's value with `change(value)`, and return the new value.
@@ -956,7 +1020,12 @@ class Table(Surface, Generic[K, V]):
         called again if another writer changes the key first.
         """
         function("change", change)
-        return self._thread.run(self._table.update(key, lambda value: asyncio.to_thread(change, value)))
+        while True:
+            entry = self.entry(key)
+            value: V | None = change(None if entry is None else entry.value)
+            with suppress(GuardFailed):
+                self.put(key, value, if_unchanged=entry)
+                return value
 
 
 def _stepped(thread: LoopThread, records: AsyncIterator[Record[K, V]]) -> Iterator[Record[K, V]]:
@@ -998,7 +1067,8 @@ class Client(Surface):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._thread.end(self._client.__aexit__(kind, error, trace))
+        with _then_callbacks(_callbacks_of(self._client), error):
+            self._thread.end(self._client.__aexit__(kind, error, trace))
 
     def __init__(
         self,
@@ -1042,7 +1112,8 @@ class Client(Surface):
             config=config,
         )
         self._thread = LoopThread.shared()
-        connection_of(self._client).callback_lock = self._thread.callback_lock
+        self._client._callback_lock = callback_lock()
+        log_relay.install()
 
     def connect(self) -> None:
         """Connect to a node that knows the leader, or to any node if `require_leader` is False.
@@ -1056,7 +1127,8 @@ class Client(Surface):
     def close(self) -> None:
         """Flush and close all producers and consumers, then disconnect. Raises the errors of flush()."""
         self._client._conclude_consumers()
-        self._thread.end(self._client.close())
+        with _then_callbacks(_callbacks_of(self._client)):
+            self._thread.end(self._client.close())
 
     def producer(
         self,
@@ -1088,7 +1160,8 @@ class Client(Surface):
         `partitioner`: takes the key (bytes or None) and the partition count, and returns a partition. The
         default is Kafka's murmur2 hash of the key.
         `on_delivery`: called for each record with (None, RecordMetadata), or with the error and metadata
-        whose offset is -1. It runs on the event loop and must not block. flush() still raises for failures.
+        whose offset is -1. With asyncio it runs on the event loop and must not block; a blocking producer
+        runs it in a background thread. flush() still raises for failures.
         `key_serializer`, `value_serializer`: convert a key or value to bytes. They are not called for None.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises UnknownOption, which suggests the closest valid name.
@@ -1176,7 +1249,6 @@ class Client(Surface):
         `offsets`: stores the group's offsets in your own database; see SqlOffsets.
         Raises UnknownOption, which suggests the closest valid name.
         """
-        on_assigned, on_revoked, on_lost = map(_in_thread, (on_assigned, on_revoked, on_lost))
         return Consumer(
             self._thread,
             self._client.consumer(

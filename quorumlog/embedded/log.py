@@ -10,9 +10,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Self
 
-from quorumlog.client.aio import AsyncClient, connection_of
+from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.arguments import shown
+from quorumlog.client.base.callback_lock import callback_lock
 from quorumlog.client.base.errors import DirectoryRefused, LogFailed, QuorumlogError, WrongType
+from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.base.surface import shorten
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
@@ -167,7 +169,8 @@ class EmbeddedLog(Client):
     ) -> None:
         self._thread = LoopThread.shared()
         self._client = self._thread.run(_made(path, node_id, cluster, settings))
-        connection_of(self._client).callback_lock = self._thread.callback_lock
+        self._client._callback_lock = callback_lock()
+        log_relay.install()
 
     def __enter__(self) -> Self:
         return self

@@ -12,10 +12,12 @@ from contextlib import suppress
 from typing import Any, ClassVar, Generic, TypeVar
 
 from quorumlog.client.base import forking
-from quorumlog.client.base.callback_lock import callback_lock, callback_locks_released
+from quorumlog.client.base.callback_lock import callback_locks_released
+from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.doorbell import Doorbell
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError
 from quorumlog.client.base.greenlets import refuse_gevent
+from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.surface import shorten
 
 _Result = TypeVar("_Result")
@@ -28,7 +30,7 @@ def _acquired(ended: threading.Lock) -> bool:
     """Wait a while for the loop to release a lock. False: it has not."""
     if ended.acquire(timeout=_LOOK_AGAIN_S):
         return True
-    with callback_locks_released():  # the loop may be waiting for one of them
+    with callback_locks_released():  # the call may be waiting for one of them
         return ended.acquire(timeout=_LOOK_AGAIN_S)
 
 
@@ -99,8 +101,6 @@ class LoopThread:
         self._generation = forking.generation()
         # Not Thread.is_alive(): a signal that interrupts that makes a thread that lives look ended.
         self._has_ended = False
-        # One for all blocking clients: programs rely on their serializers never running concurrently.
-        self.callback_lock = callback_lock()
         self._loop = asyncio.new_event_loop()
         self.doorbell = Doorbell(self._loop)
         self._interrupted: set[_Call[Any]] = set()  # calls that the loop has yet to cancel
@@ -133,7 +133,7 @@ class LoopThread:
         return self._generation != forking.generation()
 
     def check_process(self) -> None:
-        """Raise ForkedClient in a child that was forked since: `callback_lock` may be held there for good."""
+        """Raise ForkedClient in a child that was forked since: a callback lock may stay held there."""
         forking.check_made_here(self._generation, "client")
 
     @property
@@ -205,6 +205,8 @@ class LoopThread:
             elif not tasks[0].done():
                 self.call(asyncio.wait, tasks)
             raise
+        finally:
+            log_relay.flush()
         if ending is not None:
             raise ending
 
@@ -212,8 +214,11 @@ class LoopThread:
         """Run a coroutine that closes something; in a forked child that is left to the parent."""
         if self.is_inherited:
             coroutine.close()
-        else:
+            return
+        try:
             self.run(coroutine)
+        finally:
+            log_relay.flush()
 
     def _check_usable(self) -> None:
         """Raise ForkedClient, ClientClosed; else a call would wait for a thread that does not run."""
@@ -266,6 +271,7 @@ class LoopThread:
         self._thread.join()
 
     def _run(self) -> None:
+        this_thread.is_shared_loop = True
         asyncio.set_event_loop(self._loop)
         try:
             self._loop.run_forever()

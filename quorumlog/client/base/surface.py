@@ -27,7 +27,15 @@ from quorumlog.client.base.options import sorted_out
 # The methods with underscores that callers run into.
 _SPECIAL = ("__init__", "__enter__", "__exit__", "__aenter__", "__aexit__")
 # Modules that call the caller's functions, and the loop's thread, which passes on their tracebacks.
-_CALLING_OUT = ("outgoing", "deserializers", "serializers", "partitioner", "producer", "loop_thread")
+_CALLING_OUT = (
+    "outgoing",
+    "deserializers",
+    "serializers",
+    "partitioner",
+    "producer",
+    "loop_thread",
+    "callback_lock",
+)
 # Modules without a line worth printing: the caller chose one of our serializers.
 _CHOSEN = ("serializers", "loop_thread")
 # A frame in one of these packages is not the caller's.

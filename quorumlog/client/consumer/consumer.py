@@ -21,6 +21,7 @@ from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.buffer import AnyCursor
+from quorumlog.client.consumer.callouts import Callouts
 from quorumlog.client.consumer.core import ConsumerCore
 from quorumlog.client.consumer.deserializers import Deserializers
 from quorumlog.client.consumer.evidence import Ending, warn_of_no_progress
@@ -73,10 +74,12 @@ def _membership(
     topics: Sequence[TopicChoice],
     core: ConsumerCore[Any, Any],
     reading: Reading[Any, Any],
+    callouts: Callouts,
 ) -> Membership[MemberPartitions]:
     """Return a consumer's part in its group. Raises UnknownOption."""
     in_group, wake = options.in_group(topics), reading.changed.set
-    group_reading = GroupReading(core, reading.follow, in_group.told_of_gap)
+    on_gap = in_group.told_of_gap if options.on_gap is None else callouts.deferred(in_group.told_of_gap)
+    group_reading = GroupReading(core, reading.follow, on_gap)
     partitions = partial(MemberPartitions, connection, in_group, group_reading, wake)
     join = service_pb2.MemberJoin(settings=options.group_settings)
     membership = Membership(connection, in_group, join, partitions, wake)
@@ -109,6 +112,8 @@ class AsyncConsumer(Surface, Generic[K, V]):
         if options.key_deserializer is not None or options.value_deserializer is not None:
             deserializers = Deserializers(options.key_deserializer, options.value_deserializer)
         self._core: ConsumerCore[K, V] = ConsumerCore(options.max_buffered_bytes, deserializers)
+        self._deserializers = deserializers
+        self._callouts = Callouts()
         has_begun = partial(connection.consumers.add, self)
         self._reading = Reading(connection, options, self._core, has_begun)
         self._locator = self._reading.locator
@@ -149,7 +154,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
                 return
             if self._options.group is not None:
                 membership = _membership(
-                    self._connection, self._options, self._topics, self._core, self._reading
+                    self._connection, self._options, self._topics, self._core, self._reading, self._callouts
                 )
                 await membership.start()
                 self._membership = membership
@@ -421,16 +426,24 @@ class AsyncConsumer(Surface, Generic[K, V]):
         if self._membership is not None:
             await self._membership.turn()
         began_ns = 0 if self._tracing is None else time.time_ns()
+        if self._deserializers is not None and self._deserializers.need_thread:
+            self._core.defer_deserialization()
         while True:
             self._check_open()
             group = None if self._membership is None else self._membership.holdings
             if group is not None:
                 await group.settle()
+            if self._callouts.running:
+                await self._callouts.wait()
+                continue
             before = {} if group is None else group.positions()
             try:
                 taken = take()
             finally:
                 self._reading.follow()
+            if not taken and self._deserializers is not None and self._core.staging.pending:
+                self._callouts.deserialize(self._core.staging, self._deserializers)
+                continue
             if taken and group is not None:
                 await group.given_out(before)
             if taken or not await self._wait_for_more(deadline):

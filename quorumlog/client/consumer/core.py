@@ -34,6 +34,7 @@ from quorumlog.client.consumer.buffer import AnyCursor, Buffer
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.deserializers import Deserializers
 from quorumlog.client.consumer.handover import Handover
+from quorumlog.client.consumer.staging import Staging
 from quorumlog.proto import service_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
@@ -163,6 +164,8 @@ class ConsumerCore(Generic[K, V]):
         self.cursors: dict[TopicPartition, AnyCursor] = {}
         self.paused: set[TopicPartition] = set()
         self.handover: Handover[K, V] = Handover()
+        self.staging = Staging()  # empty unless defer_deserialization() was called
+        self._is_deferred = False
         self._deserializers = deserializers
         self._buffer = Buffer(buffer_bytes)
         self._reading: set[TopicPartition] = set()
@@ -180,10 +183,15 @@ class ConsumerCore(Generic[K, V]):
         assert self._reading <= active
         assert self._failures.partitions <= self.cursors.keys()
         assert set(self.handover.partitions) <= active
+        assert self.staging.offsets.keys() <= active
         assert all(self.cursors[cursor.topic_partition] is cursor for cursor in self._buffer.cursors)
         assert self._obstacle is None or self._obstacle.partition in active
         if self._open is not None and self._open.left:
             assert self._open.partition in active
+
+    def defer_deserialization(self) -> None:
+        """Leave deserialization to the shell: take() returns nothing while `staging` has pending records."""
+        self._is_deferred, self._deserializers = True, None
 
     def effects(self) -> list[Effect]:
         """Return what the shell has to do now, in order."""
@@ -301,6 +309,8 @@ class ConsumerCore(Generic[K, V]):
 
     def taken(self, partition: TopicPartition) -> int:
         """Return the offset behind everything that has left the core, also what waits in the handover."""
+        if self._is_deferred and (staged := self.staging.offsets.get(partition)) is not None:
+            return staged
         if self._obstacle is not None and self._obstacle.partition == partition:
             return self._obstacle.offset
         if self._open is not None and self._open.partition == partition and self._open.left:
@@ -317,7 +327,10 @@ class ConsumerCore(Generic[K, V]):
         """True when the user has everything up to the end."""
         is_waiting = self._obstacle is not None and not self._is_told
         is_open = self._open is not None and self._open.left > 0
-        return not (self.handover or is_waiting or is_open or len(self._buffer)) and self.exhausted
+        return (
+            not (self.handover or self.staging or is_waiting or is_open or len(self._buffer))
+            and self.exhausted
+        )
 
     def take(self, max_records: int, max_bytes: int = sys.maxsize) -> list[Record[K, V]]:
         """Return the records that are here, from as many batches as it takes.
@@ -326,6 +339,15 @@ class ConsumerCore(Generic[K, V]):
         further batch is unpacked after so many bytes without compression, nor after 8 MiB.
         """
         self._pass_obstacle()
+        if not self._is_deferred:
+            return self._take(max_records, max_bytes)
+        if taken := self.handover.at_most(max_records):
+            return taken
+        if not self.staging:
+            self.staging.put(cast("list[Record]", self._take(max_records, max_bytes)))
+        return self.staging.take(max_records)
+
+    def _take(self, max_records: int, max_bytes: int) -> list[Record[K, V]]:
         if self.handover.batch is not None:
             self._open = OpenBatch(self.handover.batch, self._deserializers)
             self.handover.batch = None
@@ -381,7 +403,7 @@ class ConsumerCore(Generic[K, V]):
 
         Unlike position(), it reads each changing value once. It may miss records that are just being taken.
         """
-        waiting = self.handover.counts()
+        waiting = self.handover.counts() + self.staging.counts()
         if (batch := self._open) is not None:
             waiting[batch.partition] += batch.left
         lags = {}
@@ -408,6 +430,7 @@ class ConsumerCore(Generic[K, V]):
         self._stop(partition)
         self._failures.drop(partition)
         self.handover.drop(partition)
+        self.staging.drop(partition)
         if self._obstacle is not None and self._obstacle.partition == partition:
             self._obstacle, self._is_told = None, False
         if self._open is not None and self._open.partition == partition:
@@ -459,13 +482,15 @@ class ConsumerCore(Generic[K, V]):
 
     def _put_back(self) -> None:
         """Have records that were handed over come again, as a batch."""
-        first = next(iter(self.handover.records), None)
+        first = next(iter(self.handover.records), None) or self.staging.first
         if first is None:
             return
         if self._obstacle is None and self._open is not None and self._open.holds(first):
             self._open = OpenBatch(self._open.rest(first.offset), self._deserializers)
             self.handover.records.clear()
-        for partition in self.handover.partitions:  # their batches are gone: fetch them again
+            self.staging.drop(self._open.partition)
+        held = [*self.handover.partitions, *map(TopicPartition._make, self.staging.offsets)]
+        for partition in dict.fromkeys(held):  # their batches are gone: fetch them again
             self._rewind(partition)
             self._start(partition)
 
@@ -479,5 +504,6 @@ class ConsumerCore(Generic[K, V]):
 
     def _pass_obstacle(self) -> None:
         """Go past an error that the user has seen: the user reads on."""
+        self.staging.skip_failure()
         if self._is_told:
             self._obstacle, self._is_told = None, False

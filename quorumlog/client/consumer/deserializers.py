@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from typing import Any, Generic
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Generic, TypeAlias
 
+from quorumlog.client.base.callback_lock import is_user_code, lock_of
+from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import DeserializationFailed
 from quorumlog.client.base.records import K, Record, V
+
+Deserialized: TypeAlias = Record[Any, Any] | DeserializationFailed
 
 
 class Deserializers(Generic[K, V]):
@@ -15,6 +19,29 @@ class Deserializers(Generic[K, V]):
     def __init__(self, key: Callable[[bytes], Any] | None, value: Callable[[bytes], Any] | None) -> None:
         self._key = key
         self._value = value
+        # Several blocking consumers may share the function.
+        self._lock = next((lock_of(each) for each in (value, key) if is_user_code(each)), None)
+
+    @property
+    def need_thread(self) -> bool:
+        """Whether calling them in this thread could block the shared event loop."""
+        return self._lock is not None and this_thread.is_shared_loop
+
+    def results(self, records: Iterable[Record]) -> list[Deserialized]:
+        """Return the deserialized record, or the error, for each record."""
+        results: list[Deserialized] = []
+        for record in records:
+            try:
+                results.append(self._record(record))
+            except DeserializationFailed as error:
+                results.append(error)
+        return results
+
+    def results_in_thread(self, records: Iterable[Record]) -> list[Deserialized]:
+        """As results(), in a worker thread."""
+        assert self._lock is not None
+        with self._lock:
+            return self.results(records)
 
     def records(self, records: Iterator[Record]) -> Iterator[Record[K, V]]:
         """Yield records as the user wants them. The step after a DeserializationFailed goes on behind it."""

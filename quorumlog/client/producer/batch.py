@@ -10,6 +10,7 @@ from itertools import accumulate
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from quorumlog.client.base.arguments import Headers, content
+from quorumlog.client.base.callback_thread import CallbackThread
 from quorumlog.client.base.errors import QuorumlogError, RecordTooLarge, WrongType
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.proto import batch_pb2
@@ -69,6 +70,7 @@ class Batch:
         "_values",
         "ambiguous",
         "body",
+        "callbacks",
         "codec",
         "count",
         "deadline_s",
@@ -78,6 +80,7 @@ class Batch:
         "expected_end",
         "first",
         "home",
+        "listeners",
         "on_done",
         "partition",
         "sequence",
@@ -105,6 +108,9 @@ class Batch:
         self.first: RecordMetadata | None = None  # the position of its first record, once it is acknowledged
         self.error: QuorumlogError | None = None
         self.home: object = None  # the event loop on which it ends; None: none
+        # Each on_delivery, with the position of its record, or None for all records.
+        self.listeners: list[tuple[Callable[..., None], int | None]] = []
+        self.callbacks: CallbackThread | None = None  # runs on_delivery for a blocking producer
         self.on_done: list[Callable[[], None]] = []
         self.waiters: list[Waiter] = []
         self.told = 0  # records whose failure a caller has seen, so that flush() need not raise it

@@ -5,10 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator
+from contextlib import nullcontext
 from copy import copy
+from functools import partial
+from itertools import groupby
+from operator import itemgetter
 from typing import Any, NoReturn, Protocol, TypeAlias
 
+from quorumlog.client.base.callback_lock import lock_of
+from quorumlog.client.base.callback_thread import CallbackThread
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
@@ -86,9 +92,10 @@ class Delivery:
         if not self.done:
             LoopThread.shared().call(self._ended)
         place, at = self._batch, self._position
-        if isinstance(place, Batch):
-            return record_outcome(place, at)
-        return record_outcome(place.batches[at], place.positions[at])
+        if not isinstance(place, Batch):
+            at, place = place.positions[at], place.batches[at]
+        _wait(place)
+        return record_outcome(place, at)
 
     async def _ended(self) -> None:
         place = self._batch
@@ -158,9 +165,11 @@ def _raise_error(batch: Batch, records: int) -> NoReturn:
 
 
 def _wait(batch: Batch) -> None:
-    """Wait in a thread without an event loop until a batch is done."""
+    """Wait in a thread without an event loop until a batch is done and its callbacks have run."""
     if not batch.done:
         LoopThread.shared().call(ended, batch)
+    if batch.callbacks is not None:
+        batch.callbacks.wait()
 
 
 def _check_home(home: object) -> asyncio.AbstractEventLoop:
@@ -184,17 +193,28 @@ async def ended(batch: Batch) -> None:
             batch.waiters.remove(waiter)
 
 
-def tell(on_delivery: OnDelivery, batch: Batch, positions: Iterable[int]) -> None:
-    """Call back for these records of a batch that is done; an error of the callback's is logged."""
+def tell_when_done(
+    on_delivery: OnDelivery, batch: Batch, position: int | None, thread: CallbackThread | None
+) -> None:
+    """Call back for one record of a batch, or with None for all. A blocking producer passes its `thread`."""
+    if not batch.listeners:
+        batch.callbacks = thread
+        tell = partial(_tell, batch)
+        batch.on_done.append(tell if thread is None else partial(thread.submit, tell))
+    batch.listeners.append((on_delivery, position))
+
+
+def _tell(batch: Batch) -> None:
+    listeners, batch.listeners = batch.listeners, []
     first = batch.first or RecordMetadata(batch.topic, batch.partition, -1, -1, NO_TOKEN, 0, False, "")
-    for position in positions:
-        try:
-            on_delivery(batch.error, _record_at(first, position) if batch.first else first)
-        except Exception:
-            log.exception("on_delivery failed for a record of %s/%s", batch.topic, batch.partition)
-
-
-def tell_of_one(on_delivery: OnDelivery, batch: Batch, position: int) -> None:
-    """Call back for one record when its batch is done."""
-    # Not in the code that takes records: a lambda there would make cells of its variables for every record.
-    batch.on_done.append(lambda: tell(on_delivery, batch, (position,)))
+    for on_delivery, run in groupby(listeners, itemgetter(0)):
+        # Several producers may share the function.
+        with nullcontext() if batch.callbacks is None else lock_of(on_delivery):
+            for listener, only in run:
+                for position in range(batch.count) if only is None else (only,):
+                    try:
+                        listener(batch.error, _record_at(first, position) if batch.first else first)
+                    except Exception:
+                        log.exception(
+                            "on_delivery failed for a record of %s/%s", batch.topic, batch.partition
+                        )

@@ -20,6 +20,8 @@ from contextlib import suppress
 from typing import Any, Protocol
 from weakref import WeakSet
 
+from quorumlog.client.base.callback_thread import wait_at_exit
+
 # A loop that is blocked cannot even start the flush: beyond the time of the flush it is not waited for.
 _MARGIN_S = 1.0
 
@@ -88,6 +90,7 @@ def _hook() -> None:
 
 
 def _flush_all() -> None:
+    wait_at_exit()  # callbacks and logging handlers may submit records
     pending = [each for each in list(_unclosed) if each._has_pending and _can_run(each._working_on)]
     if not pending:
         return

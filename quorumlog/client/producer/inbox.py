@@ -107,7 +107,7 @@ class Inbox:
         delivery = Delivery(receipts, ticket := next(self._tickets))
         entry = self._entry(receipts, ticket, topic, record, on_delivery)
         if entry is None:
-            return self._thread.call(self._submit_on_loop, topic, record, on_delivery)
+            return self._thread.call(self.submit_on_loop, topic, record, on_delivery)
         try:
             self._entries.extend(entry)
             if not self._is_polled:
@@ -232,9 +232,10 @@ class Inbox:
     async def _drain_on_loop(self) -> None:
         self.drain()
 
-    async def _submit_on_loop(
+    async def submit_on_loop(
         self, topic: str, record: CheckedRecord, on_delivery: OnDelivery | None
     ) -> Delivery:
+        """Accept a record that may have to wait."""
         self._attach()
         delivery = await self._producer._submit(topic, record, on_delivery)
         self._producer._sender.wake()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from threading import RLock
 from typing import Any, Generic, NamedTuple, TypeAlias
 
 from quorumlog.client.base.arguments import Headers, HeadersArgument, Timestamp
@@ -33,15 +32,13 @@ class Preparation:
     key_serializer: Callable[[Any], bytes] | None
     value_serializer: Callable[[Any], bytes] | None
     inject: Prepare | None
-    lock: RLock  # a serializer need not be thread-safe
 
     def __call__(self, value: Any, key: Any, headers: HeadersArgument) -> tuple[Any, Any, HeadersArgument]:
         """Return them as they are sent. A serializer's errors pass through."""
-        with self.lock:
-            if value is not None and self.value_serializer is not None:
-                value = self.value_serializer(value)
-            if key is not None and self.key_serializer is not None:
-                key = self.key_serializer(key)
+        if value is not None and self.value_serializer is not None:
+            value = self.value_serializer(value)
+        if key is not None and self.key_serializer is not None:
+            key = self.key_serializer(key)
         return (value, key, headers) if self.inject is None else self.inject(value, key, headers)
 
 
@@ -54,9 +51,8 @@ def preparation(
     key_serializer: Callable[[Any], bytes] | None,
     value_serializer: Callable[[Any], bytes] | None,
     inject: Prepare | None,
-    lock: RLock | None = None,
 ) -> Prepare | None:
     """Return the preparation of each record; None if there is none: the fast path."""
     if key_serializer is None and value_serializer is None:
         return inject
-    return Preparation(key_serializer, value_serializer, inject, lock or RLock())
+    return Preparation(key_serializer, value_serializer, inject)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from threading import RLock
-
 from quorumlog.client.base import errors
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.producer.batch import Batch
@@ -14,8 +12,7 @@ from quorumlog.proto.deadline import Deadline
 class PartitionChoice:
     """One partitioner per topic: the user's, or ours, which keeps records without a key together."""
 
-    def __init__(self, connection: Connection, given: Partitioner | None, lock: RLock | None = None) -> None:
-        self._lock = lock or RLock()
+    def __init__(self, connection: Connection, given: Partitioner | None) -> None:
         self._connection = connection
         self._given = given
         self._partitioners: dict[str, StickyPartitioner | GivenPartitioner] = {}
@@ -57,7 +54,7 @@ class PartitionChoice:
         found = self._partitioners.get(topic)
         if found is None:
             first = int(self._connection.random() * 1000)
-            found = GivenPartitioner(self._given, self._lock) if self._given else StickyPartitioner(first)
+            found = GivenPartitioner(self._given) if self._given else StickyPartitioner(first)
             found = self._partitioners.setdefault(topic, found)  # another thread may have been faster
         return found
 

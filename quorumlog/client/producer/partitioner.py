@@ -5,7 +5,6 @@ from __future__ import annotations
 import operator
 from collections.abc import Callable
 from struct import unpack_from
-from threading import RLock
 from typing import TypeAlias
 
 from quorumlog.client.base.errors import UnknownPartition
@@ -41,14 +40,12 @@ def partition_of_key(key: bytes, partitions: int) -> int:
 class GivenPartitioner:
     """The user's own choice."""
 
-    def __init__(self, partitioner: Partitioner, lock: RLock) -> None:
-        self._lock = lock  # a partitioner need not be thread-safe
+    def __init__(self, partitioner: Partitioner) -> None:
         self._partitioner = partitioner
 
     def choose(self, key: bytes | None, partitions: int) -> int:
         """Return the partition. Raises UnknownPartition if the topic does not have it."""
-        with self._lock:
-            chosen = self._partitioner(key, partitions)
+        chosen = self._partitioner(key, partitions)
         try:
             number = operator.index(chosen)
         except TypeError:

@@ -3,7 +3,6 @@
 queue.py      AsyncQueue: gives the user one job after the other, or calls a handler
 job.py        AsyncJob: a record, and what can become of it
 workers.py    Workers: call a handler for each job, several at a time
-threads.py    HandlerThread: calls a plain handler, and may be left behind
 sender.py     JobSender: sends jobs, now or for later
 settings.py   apply_settings(): the options of queue() for a group that exists
 view.py       QueueView: shows jobs, and takes none

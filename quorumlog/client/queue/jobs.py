@@ -13,9 +13,10 @@ from typing import Any, Final, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.base.records import Record
 from quorumlog.client.connection.connection import Connection
-from quorumlog.client.consumer.deserializers import Deserializers
+from quorumlog.client.consumer.deserializers import Deserialized, Deserializers
 from quorumlog.client.consumer.group.stream import MemberStream
 from quorumlog.client.queue.delayed import as_sent, is_too_late
 from quorumlog.client.queue.job import AsyncJob, CallSoon
@@ -74,6 +75,7 @@ class QueueJobs:
         self._reader = JobReader(connection)
         self._tracing = connection.tracing
         self._deserializers = deserializers
+        self._deserializing = asyncio.Lock()  # one worker thread at a time
         self._least = self._window = least
         self._wake = wake
         self._stream = stream
@@ -351,7 +353,7 @@ class QueueJobs:
             while offset < end:
                 if (place, offset) not in self._held:  # it was given back, or lost
                     offset += 1
-                elif (following := self._read(place, given, offset)) is not None:
+                elif (following := await self._read(place, given, offset)) is not None:
                     offset = following
                 else:
                     async with self._fetches:
@@ -378,13 +380,13 @@ class QueueJobs:
             await self._room.wait()
         if (place, offset) not in self._held:
             return offset
-        if (following := self._read(place, given, offset)) is not None:
+        if (following := await self._read(place, given, offset)) is not None:
             return following
         following = await self._reader.fetch(given, offset, token)
         self._skip(place, range(offset, min(following, given.first + given.count)))
         return following
 
-    def _read(self, place: JobPlace, given: service_pb2.JobRange, offset: int) -> int | None:
+    async def _read(self, place: JobPlace, given: service_pb2.JobRange, offset: int) -> int | None:
         """Make one batch's jobs ready, and return the next offset; None: there is no room, or no batch."""
         found = self._reader.read(given, offset) if self._ready_bytes < _READY_BYTES else None
         if found is None:
@@ -392,10 +394,24 @@ class QueueJobs:
         records, following = found
         if len(records) < following - offset:
             self._skip(place, set(range(offset, following)) - {record.offset for record in records})
-        for record in records:
-            self._add(place, given.attempt, record)
+        for record, result in zip(records, await self._deserialized(records), strict=True):
+            held = self._held.get((place, record.offset))
+            if held is not None and held.attempt == given.attempt:  # else it was revoked or redelivered
+                self._add(place, given.attempt, record, result)
         self._wake()
         return following
+
+    async def _deserialized(self, records: Sequence[Record]) -> list[Deserialized]:
+        if not self._deserializers.need_thread:
+            return self._deserializers.results(records)
+        size = sum(map(_memory_bytes, records))
+        self._ready_bytes += size  # they occupy buffer space while they wait
+        try:
+            async with self._deserializing:
+                return await off_loop(self._deserializers.results_in_thread, records)
+        finally:
+            self._ready_bytes -= size
+            self._room.set()
 
     def _skip(self, place: JobPlace, offsets: Iterable[int]) -> None:
         """Settle records that were deleted since the leader gave them out."""
@@ -404,19 +420,15 @@ class QueueJobs:
             self._held.pop((place, offset), None)
             self._wake()
 
-    def _add(self, place: JobPlace, attempt: int, record: Record) -> None:
-        try:
-            (read,) = self._deserializers.records(iter([record]))
-        except errors.DeserializationFailed as error:
+    def _add(self, place: JobPlace, attempt: int, record: Record, result: Deserialized) -> None:
+        if isinstance(result, errors.DeserializationFailed):
             log.warning(
-                "%s/%d offset %d has failed: %s", record.topic, record.partition, record.offset, error
+                "%s/%d offset %d has failed: %s", record.topic, record.partition, record.offset, result
             )
-            self._give_up(place, record.offset, Failed(attempt, None, str(error)[:200]))
+            self._give_up(place, record.offset, Failed(attempt, None, str(result)[:200]))
             return
-        job = AsyncJob(as_sent(read), attempt, place, self)
-        job._memory_bytes = len(record.value or b"") + len(record.key or b"")
-        for name, value in record.headers:
-            job._memory_bytes += _HEADER_BYTES + len(name) + len(value)
+        job = AsyncJob(as_sent(result), attempt, place, self)
+        job._memory_bytes = _memory_bytes(record)
         self._ready.append(job)
         self._ready_bytes += job._memory_bytes
 
@@ -463,6 +475,13 @@ class QueueJobs:
     def _set_window(self, window: int) -> None:
         self._settled = 0
         self._window = window
+
+
+def _memory_bytes(record: Record) -> int:
+    size = len(record.value or b"") + len(record.key or b"")
+    for name, value in record.headers:
+        size += _HEADER_BYTES + len(name) + len(value)
+    return size
 
 
 def _named(failed: Failed | None) -> str:

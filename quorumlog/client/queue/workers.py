@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError
+from quorumlog.client.base.handler_thread import HandlerThread
 from quorumlog.client.connection.link import being_cancelled
 from quorumlog.client.queue.job import AsyncJob
-from quorumlog.client.queue.threads import HandlerThread
 
 if TYPE_CHECKING:
     from quorumlog.client.tracing.spans import ProcessSpan

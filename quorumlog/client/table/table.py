@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass, field
-from threading import RLock
+from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Final, Generic, Literal, Protocol, TypeAlias
 
 from quorumlog.client.base import arguments, errors
-from quorumlog.client.base.callback_lock import callback_lock
 from quorumlog.client.base.errors import WrongType
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.records import K, Record, V
@@ -45,14 +43,11 @@ class Serdes(Generic[K, V]):
     value_serializer: Callable[[V], bytes] | None = None
     key_deserializer: Callable[[bytes], K] | None = None
     value_deserializer: Callable[[bytes], V] | None = None
-    # They need not be thread-safe, although a blocking table reads in its callers' threads.
-    lock: RLock = field(default_factory=callback_lock)
 
     def key_bytes(self, key: Any) -> bytes:
         """Return a key as it is stored. Raises WrongType."""
         if self.key_serializer is not None and key is not None:
-            with self.lock:
-                key = self.key_serializer(key)
+            key = self.key_serializer(key)
         content = arguments.content("key", key)
         if content is None:
             raise WrongType("key: a table has no entry without a key, got None")
@@ -61,23 +56,24 @@ class Serdes(Generic[K, V]):
     def value_bytes(self, value: Any) -> bytes | None:
         """Return a value as it is stored; None stays None. Raises WrongType."""
         if self.value_serializer is not None and value is not None:
-            with self.lock:
-                value = self.value_serializer(value)
+            value = self.value_serializer(value)
         return arguments.content("value", value)
 
     def key(self, content: bytes) -> Any:
         """Return a stored key as the user has it."""
-        with self.lock:
-            return content if self.key_deserializer is None else self.key_deserializer(content)
+        return content if self.key_deserializer is None else self.key_deserializer(content)
 
     def value(self, content: bytes) -> Any:
         """Return a stored value as the user has it."""
-        with self.lock:
-            return content if self.value_deserializer is None else self.value_deserializer(content)
+        return content if self.value_deserializer is None else self.value_deserializer(content)
 
     def entry(self, stored: TableEntry[bytes]) -> TableEntry[V]:
         """Return a stored entry as the user has it."""
         return TableEntry(self.value(stored.value), *stored[1:])
+
+    def items(self, stored: list[tuple[bytes, TableEntry[bytes]]]) -> list[tuple[K, V]]:
+        """Deserialize stored entries into (key, value) pairs."""
+        return [(self.key(key), self.value(entry.value)) for key, entry in stored]
 
 
 class AsyncTable(Surface, Generic[K, V]):
@@ -137,24 +133,29 @@ class AsyncTable(Surface, Generic[K, V]):
 
     async def entry(self, key: K, *, consistency: Consistency = "committed") -> TableEntry[V] | None:
         """Like get(), but return a TableEntry, which put() accepts as `if_unchanged`."""
+        found = await self._stored(self._serdes.key_bytes(key), consistency)
+        return None if found is None else self._serdes.entry(found)
+
+    async def _stored(self, key: bytes, consistency: Consistency) -> TableEntry[bytes] | None:
         await self._loaded()
         if consistency != "committed":
             await self._follower.catch_up(consistency)
-        found = self._store.get(self._serdes.key_bytes(key))
-        return None if found is None else self._serdes.entry(found)
+        return self._store.get(key)
 
-    def _peek(self, key: K) -> TableEntry[V] | Literal[False] | None:
-        """As entry() with "committed", in any thread. False: only entry() can tell."""
-        found = self._follower.peek(self._serdes.key_bytes(key))
+    def _peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
+        """As _stored() with "committed", in any thread. False: only _stored() can tell."""
+        found = self._follower.peek(key)
         if self._is_closed or not self._connection.is_usable:  # afterwards: closing empties the store
             return False
-        return self._serdes.entry(found) if found else found
+        return found
 
     async def items(self) -> list[tuple[K, V]]:
         """Return all (key, value) pairs."""
+        return self._serdes.items(await self._all_stored())
+
+    async def _all_stored(self) -> list[tuple[bytes, TableEntry[bytes]]]:
         await self._loaded()
-        serdes = self._serdes
-        return [(serdes.key(key), serdes.entry(found).value) for key, found in self._store.items()]
+        return list(self._store.items())
 
     async def count(self) -> int:
         """Return the number of keys."""
@@ -172,8 +173,8 @@ class AsyncTable(Surface, Generic[K, V]):
             positions = dict.fromkeys(self._follower.positions, 0) | positions
             options = ConsumerOptions(
                 partitions=sorted(positions),
-                key_deserializer=self._serdes.key if self._serdes.key_deserializer else None,
-                value_deserializer=self._serdes.value if self._serdes.value_deserializer else None,
+                key_deserializer=self._serdes.key_deserializer,
+                value_deserializer=self._serdes.value_deserializer,
             )
             consumer: AsyncConsumer[K, V] = AsyncConsumer(self._connection, (self._topic,), options)
             async with consumer:
@@ -195,8 +196,10 @@ class AsyncTable(Surface, Generic[K, V]):
         `if_unchanged` makes the write a compare-and-set: pass the result of entry(), even if it is None. If
         the key has changed since, nothing is written and GuardFailed is raised. False writes unconditionally.
         """
+        return await self._put(self._serdes.key_bytes(key), self._serdes.value_bytes(value), if_unchanged)
+
+    async def _put(self, raw: bytes, content: bytes | None, if_unchanged: object) -> RecordMetadata:
         await self._loaded()
-        raw, content = self._serdes.key_bytes(key), self._serdes.value_bytes(value)
         written: RecordMetadata
         if if_unchanged is False:
             found = self._store.get(raw)

@@ -11,6 +11,7 @@ from quorumlog.client.base import arguments
 from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import EncodingFailed
 from quorumlog.client.base.metadata import RecordMetadata
+from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.producer.core import CODECS, POLICY_NAMES, ProducerOptions
 from quorumlog.client.producer.outgoing import preparation
@@ -85,10 +86,11 @@ async def commit(
     """
     choice = PartitionChoice(connection, options.partitioner)
     counts = {topic: await choice.count(topic, deadline) for topic in content.topics}
-    partitions = [
+    chosen = (
         choice.choose(sent.topic, sent.record.key, sent.partition, counts[sent.topic])
         for sent in content.records
-    ]
+    )
+    partitions: list[int] = list(chosen) if options.partitioner is None else await off_loop(list, chosen)
     tracing = connection.tracing
     with nullcontext() if tracing is None else tracing.transact(content.topics, content.headers) as span:
         if span is not None:

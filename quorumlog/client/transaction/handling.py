@@ -13,10 +13,10 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp, callback, topic_name, whole_number
 from quorumlog.client.base.errors import EncodingFailed, QuorumlogError, RecordTooLarge
+from quorumlog.client.base.handler_thread import HandlerThread
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.retries import Backoff
 from quorumlog.client.connection.link import being_cancelled
-from quorumlog.client.queue.threads import HandlerThread
 from quorumlog.client.transaction.batch_run import BatchRun, Outcome
 from quorumlog.client.transaction.commit import TransactionOptions
 from quorumlog.client.transaction.content import Content

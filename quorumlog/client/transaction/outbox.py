@@ -57,7 +57,6 @@ class AsyncOutbox(Surface, Generic[K, V]):
         self._options = options
         self._delivery_timeout_ms = delivery_timeout_ms
         self._transactor = Transactor(connection, name)
-        self._serializing = connection.callback_lock  # a blocking outbox serializes in its callers' threads
         self._gathering: _Group | None = None  # while there is one, `_sender` is at work
         self._last_mark = 0  # that was accepted
         self._sender: asyncio.Task[None] | None = None
@@ -107,7 +106,9 @@ class AsyncOutbox(Surface, Generic[K, V]):
         Raises AlreadyDone if `mark` is not higher than all earlier marks, and ProducerFenced if another
         process has opened the name. After any other delivery error, no later row is sent: reopen the outbox.
         """
-        row, mark = self._checked(topic, value, key, headers, partition, timestamp_ms, mark)
+        return await self._send(*self._checked(topic, value, key, headers, partition, timestamp_ms, mark))
+
+    async def _send(self, row: Content, mark: int) -> RecordMetadata:
         group, position = await self._accept(row, mark)
         return (await asyncio.shield(group.landed)).records[position]
 
@@ -150,8 +151,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
         topic = arguments.topic_name(topic)
         mark = arguments.whole_number("mark", mark, 1, arguments.INT64_MAX)
         now_ms = time.time_ns() // 1_000_000
-        with self._serializing:
-            record = self._options.checked(value, key, headers, partition, timestamp_ms, now_ms)
+        record = self._options.checked(value, key, headers, partition, timestamp_ms, now_ms)
         row = Content()
         row.add(topic, *record)
         return row, mark

@@ -12,7 +12,9 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, Final, TypeVar
 
 from quorumlog.client.base import errors
+from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.base.retries import Backoff, Retry
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
@@ -189,6 +191,8 @@ class MemberPartitions:
             try:
                 if inspect.iscoroutinefunction(store.claim):
                     stored = await store.claim(self.options.group, claims)
+                elif this_thread.is_shared_loop:
+                    stored = await off_loop(store.claim, self.options.group, claims)
                 else:
                     stored = await asyncio.to_thread(store.claim, self.options.group, claims)
                 break
@@ -279,7 +283,7 @@ class MemberPartitions:
             return
         async with self._calling:
             try:
-                called = callback(chosen)
+                called = await off_loop(callback, chosen)
                 if inspect.isawaitable(called):
                     await called
             except Exception:

@@ -1,0 +1,119 @@
+"""Threads that run the application's code for the shared event loop, which must never block on it."""
+
+from __future__ import annotations
+
+import atexit
+import logging
+import os
+import sys
+import threading
+import time
+import traceback
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+from typing import Final
+
+from quorumlog.client.base.callback_lock import callback_locks_released
+
+_IDLE_S: Final = 1.0  # an idle thread exits after this time, so its owner need not stop it
+_POLL_S: Final = 0.5  # Python handles signals only when the main thread wakes up
+_EXIT_WAIT_S: Final = 5.0  # the same as a producer's default exit_flush_ms
+
+
+class _ThisThread(threading.local):
+    is_shared_loop = False
+    is_callback = False  # it serves a CallbackThread
+
+
+this_thread: Final = _ThisThread()
+
+
+class CallbackThread:
+    """Runs functions in order on a daemon thread, which exists only while there is work."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._reset()
+        _instances.add(weakref.ref(self, _instances.discard))
+
+    def _reset(self) -> None:
+        self.backlog = 0  # functions that are queued or running
+        self._queue: SimpleQueue[Callable[[], object]] = SimpleQueue()
+        self._serving = threading.Lock()  # held while a thread serves the queue
+
+    def submit(self, function: Callable[[], object]) -> None:
+        """Queue a function. This never blocks."""
+        self.backlog += 1
+        self._queue.put(function)
+        if not self._serving.locked():
+            self._start()
+
+    def wait(self, timeout_s: float | None = None) -> None:
+        """Wait for the functions queued so far, unless they could be waiting for the calling thread."""
+        if not self.backlog or not _may_wait():
+            return
+        until_s = time.monotonic() + (float("inf") if timeout_s is None else timeout_s)
+        reached = threading.Lock()  # not an Event, which an interrupt can leave locked
+        reached.acquire()
+        self.submit(reached.release)
+        with callback_locks_released():
+            while not reached.acquire(timeout=max(0.0, min(_POLL_S, until_s - time.monotonic()))):
+                if time.monotonic() >= until_s:
+                    return
+
+    def _start(self) -> None:
+        try:
+            threading.Thread(target=self._serve, args=(_IDLE_S,), name=self._name, daemon=True).start()
+        except RuntimeError:  # Python 3.12 starts no threads at exit, so the caller of wait() does the work
+            if _may_wait():
+                self._serve(0.0)
+
+    def _serve(self, idle_s: float) -> None:
+        this_thread.is_callback = True
+        # A function may be queued between the timeout and the release, so check again afterwards.
+        while not self._queue.empty() and self._serving.acquire(blocking=False):
+            with suppress(Empty):
+                while True:
+                    self._call(self._queue.get(timeout=idle_s))
+            self._serving.release()
+        this_thread.is_callback = False
+
+    def _call(self, function: Callable[[], object]) -> None:
+        try:
+            function()
+        except BaseException:  # noqa: BLE001 - not logged, because it may come from a logging handler
+            with suppress(OSError, ValueError):
+                traceback.print_exc()
+        self.backlog -= 1
+
+
+_instances: set[weakref.ref[CallbackThread]] = set()  # not a WeakSet, whose iteration is not thread-safe
+
+
+def _may_wait() -> bool:
+    if this_thread.is_shared_loop or this_thread.is_callback or sys.is_finalizing():
+        return False
+    # The logging module holds locks while it emits to, flushes or closes a handler, and a callback may log.
+    return all(frame.f_globals is not vars(logging) for frame, _ in traceback.walk_stack(sys._getframe()))
+
+
+def wait_at_exit() -> None:
+    """Give all queued callbacks and log records a bounded time to be handled."""
+    until_s = time.monotonic() + _EXIT_WAIT_S
+    with suppress(KeyboardInterrupt):
+        for reference in _instances.copy():
+            if (thread := reference()) is not None:
+                thread.wait(until_s - time.monotonic())
+
+
+def _forget_parent() -> None:
+    for reference in _instances.copy():
+        if (thread := reference()) is not None:
+            thread._reset()
+
+
+atexit.register(wait_at_exit)  # runs before logging.shutdown(), which was registered earlier
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forget_parent)
