@@ -488,3 +488,12 @@ async def test_a_pause_ends_in_time(
         await producer.send("one", b"before")
         cluster.nodes["n1"].faults.append(fault)
         await producer.send("one", b"after a pause")
+
+
+async def test_a_relayed_stream_leaves_a_node_without_a_leader(cluster: FakeCluster) -> None:
+    async with AsyncClient(addresses(cluster), route="any") as client:
+        producer = client.producer(delivery_timeout_ms=int(5000 * UNIT_S))
+        await producer.send("one", b"0")
+        (relay,) = (node for node in cluster.nodes.values() if node.requests)
+        relay.faults.extend([Fault.NO_LEADER] * 1000)
+        assert (await producer.send("one", b"1")).offset == 1
