@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 
 from quorumlog.client import AsyncClient, Client
+from quorumlog.client.admin.topic_limits import TopicLimits
 from quorumlog.client.base import errors
+from quorumlog.node.kafka.topic_configs import CONFIGS
 
 CLIENTS = [AsyncClient, Client]
 
@@ -77,3 +79,12 @@ def inner(made: Any) -> Any:
     return next(
         (getattr(made, name) for name in ("_client", "_producer", "_consumer") if hasattr(made, name)), made
     )
+
+
+def test_kafka_topic_configs_are_explained_and_only_close_spellings_suggested():
+    for name in (name for name, config in CONFIGS.items() if not config.setting):
+        with pytest.raises(errors.UnknownOption, match=r"no such option( for a topic)?: "):
+            TopicLimits().with_config({name: 2})
+    for name, advice in [("replicas", "valid options: "), ("retension.ms", "did you mean retention_ms")]:
+        with pytest.raises(errors.UnknownOption, match=advice):
+            TopicLimits().with_config({name: 2})

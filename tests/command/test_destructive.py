@@ -1,9 +1,13 @@
 """Commands that delete or skip records change only what was asked for."""
 
+import asyncio
+import pty
+
 import pytest
 
 from quorumlog.client import AsyncClient
-from tests.command.test_main import run, start
+from quorumlog.command.shell.retention_preview import cluster_loss, topic_loss
+from tests.command.test_main import COMMAND, run, start
 from tests.node.conftest import node, start_node
 
 __all__ = ["node", "start_node"]
@@ -59,3 +63,33 @@ async def test_a_dry_run_refuses_what_execute_refuses(node, client, line):
     await client.commit_offsets("g", {("a", 0): 1})
     seek = "-s", node.address, "group", "seek", "g", "--from-file", "-"
     assert [(await run(None, *seek, *more, stdin=line)).code for more in ((), ("--execute",))] == [1, 1]
+
+
+@pytest.mark.parametrize(("typed", "code", "limit"), [(b"\n", 1, 0), (b"y\n", 0, 1)])
+async def test_a_limit_that_deletes_records_asks_on_a_terminal(node, client, typed, code, limit):
+    ours, theirs = pty.openpty()
+    with open(ours, "r+b", 0) as keyboard, open(theirs, "r+b", 0) as terminal:  # noqa: ASYNC230
+        keyboard.write(typed)
+        alter = "-s", node.address, "topic", "alter", "a", "-c", "retention_records=1"
+        process = await asyncio.create_subprocess_exec(*COMMAND, *alter, stdin=terminal, stderr=terminal)
+        assert await process.wait() == code
+        assert b"a: this limit deletes 2 of 3 records" in keyboard.read(4096)
+    assert (await client.describe_topic("a")).retention_records == limit
+
+
+async def test_a_limit_needs_no_confirmation_without_a_terminal(node, client):
+    done = await run(None, "-s", node.address, "topic", "alter", "a", "-c", "retention_records=1")
+    assert (done.code, done.err) == (0, "")
+
+
+async def test_every_kind_of_limit_is_counted(client):
+    assert not await topic_loss(
+        client, "a", {"retention": "1h", "retention_records": 3, "retention.bytes": -1}
+    )
+    assert not await cluster_loss(client, "log.retention_age", "1h")
+    assert not await cluster_loss(client, "log.retention_bytes", "none")
+    assert "about 3 of 3" in await topic_loss(client, "a", {"retention_bytes": 1})
+    assert "compaction deletes" in await topic_loss(client, "a", {"cleanup": "compact"})
+    assert "about 6 of 6" in await cluster_loss(client, "log.retention_bytes", "1B")
+    assert "deletes 3 of 3" in await topic_loss(client, "a", {"retention.ms": 1})
+    assert "up to 6 of 6" in await cluster_loss(client, "log.retention_age", "1ms")

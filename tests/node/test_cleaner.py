@@ -154,7 +154,7 @@ async def test_a_topic_gets_partitions_and_a_producer_finds_them(start_node: Sta
     [
         ({"retention": "1d", "retention_ms": 5}, "retention: it is given twice"),
         ({"retention_records": "many"}, "retention_records: expected a whole number"),
-        ({"config": {"retention_days": 5}}, "did you mean retention"),
+        ({"config": {"retention_days": 5}}, "use retention with a unit"),
         ({"config": {"cleanup.policy": "shred"}}, "cleanup"),
     ],
 )

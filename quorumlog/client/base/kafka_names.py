@@ -13,6 +13,7 @@ _TLS: Final = "give the client tls=Tls(ca, cert, key)"
 _PRODUCER: Final = "make a producer: client.producer().send(topic, value)"
 _CONSUMER: Final = "make a consumer: client.consumer('orders')"
 _ITERATE: Final = "iterate over the consumer, or call getmany(timeout_ms, max_records)"
+_FSYNC: Final = "the cluster setting log.sync decides when nodes fsync"
 _BY_ITSELF: Final = "it is not needed: the client sends in the background"
 
 INSTEAD: Final = {
@@ -81,7 +82,37 @@ INSTEAD: Final = {
     "ssl_ca_location": _TLS,
     "ssl_context": _TLS,
     "sasl_mechanism": "give the client tls=Tls(ca, user=..., password=...), or a certificate",
+    # Kafka's topic and broker configs.
+    "min_insync_replicas": "a majority of the nodes always acknowledges each write",
+    "unclean_leader_election_enable": "only a node with all acknowledged records can become the leader",
+    "segment_bytes": "all topics share one log, whose segment size is the node setting log.segment_bytes",
+    "segment_ms": "all topics share one log, so a topic has no segments of its own",
+    "flush_ms": _FSYNC,
+    "flush_messages": _FSYNC,
+    "min_cleanable_dirty_ratio": "max_compaction_lag limits how long a record waits for compaction",
+    "message_timestamp_type": "every record has both the producer's timestamp and an append time",
+    # A suggestion of retention_ms would change the unit of the value.
+    **{
+        f"{prefix}retention_{unit}": "use retention with a unit, such as 7d or 12h"
+        for prefix in ("", "log_")
+        for unit in ("days", "hours", "minutes", "mins", "seconds", "secs", "sec", "s", "h", "d")
+    },
 }
+
+# The remaining topic configs of Kafka. Some resemble a retention limit, which must not be suggested for them.
+KAFKA_TOPIC_PREFIXES: Final = (
+    "file_delete_",
+    "follower_replication_",
+    "index_interval_",
+    "leader_replication_",
+    "local_retention_",
+    "message_downconversion_",
+    "message_format_",
+    "message_timestamp_",
+    "preallocate",
+    "remote_",
+    "segment_",
+)
 
 
 class Elsewhere:

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from quorumlog.client.base.arguments import INT64_MAX, MS_MAX, UINT32_MAX, shown, whole_number
 from quorumlog.client.base.errors import InvalidRequest, UnknownOption
-from quorumlog.client.base.kafka_names import INSTEAD
+from quorumlog.client.base.kafka_names import INSTEAD, KAFKA_TOPIC_PREFIXES
 
 _Options = TypeVar("_Options")
 
@@ -37,6 +37,7 @@ CONSUMER_NAMES = {
 
 TOPIC_NAMES = {"cleanup_policy": "cleanup", "max_message_bytes": "max_record_bytes"}
 
+_SIMILARITY_MIN = 0.8  # admits a typo or a missing unit, but not another word
 _MOST = {"max_fetch_bytes": UINT32_MAX, "session_timeout_ms": 600_000}  # what the nodes accept
 
 
@@ -108,5 +109,12 @@ def _unknown(name: str, plain: str, valid: list[str]) -> UnknownOption:
         return UnknownOption(f"{name}: there is no such option: {INSTEAD[plain]}")
     if plain == "client_id":
         return UnknownOption(f"{name}: give it to the client: Client(servers, client_id='billing')")
-    (nearest,) = difflib.get_close_matches(plain, valid, n=1, cutoff=0.0)
-    return UnknownOption(f"{name}: there is no such option; did you mean {nearest}?")
+    if plain.startswith("compression_") and "cleanup" in valid:
+        return UnknownOption(f"{name}: there is no such option for a topic: the producer chooses the codec")
+    if plain.startswith(KAFKA_TOPIC_PREFIXES):
+        return UnknownOption(
+            f"{name}: there is no such option: this Kafka config has no equivalent; leave it out"
+        )
+    close = difflib.get_close_matches(plain.lower(), valid, n=1, cutoff=_SIMILARITY_MIN)
+    advice = f"did you mean {close[0]}?" if close else f"valid options: {', '.join(sorted(valid)) or 'none'}"
+    return UnknownOption(f"{name}: there is no such option; {advice}")

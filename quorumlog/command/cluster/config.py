@@ -6,11 +6,12 @@ from typing import TYPE_CHECKING, NoReturn
 
 import click
 
-from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
+from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, OUTPUT
 from quorumlog.command.shell.completions import complete_nodes
-from quorumlog.command.shell.connection import client_of
+from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, Group, command
+from quorumlog.command.shell.retention_preview import cluster_loss, declined_loss
 from quorumlog.command.terminal.output import print_structured, print_table, say
 
 NOT_SET = "not set"
@@ -66,6 +67,7 @@ async def get(options: Options) -> int:
     "set",
     "change a setting of the cluster",
     OUTPUT,
+    CONFIRMATION,
     CONNECTION,
     example=(
         "quorumlog cluster config set log.retention_age 30d",
@@ -74,7 +76,7 @@ async def get(options: Options) -> int:
 )
 @click.argument("key", metavar="KEY")
 @click.argument("value", metavar="VALUE")
-async def set_(options: Options) -> int:
+def set_(options: Options) -> int:
     """Change a setting of the whole cluster, without a restart.
 
     log.sync decides when nodes fsync a record:
@@ -85,7 +87,15 @@ async def set_(options: Options) -> int:
 
     log.retention_age, log.retention_bytes, log.reclaim_within and log.replay_bytes override the values in the
     nodes' configurations. The VALUE `none` removes a limit, and `default` removes the override.
+    On a terminal, the command asks before it applies a limit that deletes existing records.
     """
+    code = None
+    if options.key in ("log.retention_age", "log.retention_bytes"):
+        code = declined_loss(options, lambda client: cluster_loss(client, options.key, options.value))
+    return run(_set, options) if code is None else code
+
+
+async def _set(options: Options) -> int:
     async with client_of(options) as client:
         known = await client.settings()
         if not _named(options.key, known).replicated:

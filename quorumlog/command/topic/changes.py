@@ -16,6 +16,7 @@ from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.numbers import MAX_INT32, size, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
+from quorumlog.command.shell.retention_preview import declined_loss, topic_loss
 from quorumlog.command.terminal.output import complain, counted, lasting, note, print_structured, say, sized
 from quorumlog.command.terminal.times import local, readable
 
@@ -112,6 +113,7 @@ def limits_of(topic: Topic) -> str:
     "alter",
     "change a topic's retention and other settings",
     OUTPUT,
+    CONFIRMATION,
     CONNECTION,
     example=(
         "quorumlog topic alter orders -c retention=7d",
@@ -120,12 +122,18 @@ def limits_of(topic: Topic) -> str:
 )
 @_one
 @LIMITS
-async def alter(options: Options) -> int:
+def alter(options: Options) -> int:
     """Change a topic's retention and other settings.
 
     Records beyond a new limit become unreadable within seconds. If several limits are set, all of them apply.
+    On a terminal, the command asks before it applies a change that deletes existing records.
     """
     config = config_of(options.config)
+    code = declined_loss(options, lambda client: topic_loss(client, options.topic, config))
+    return run(_alter, config, options) if code is None else code
+
+
+async def _alter(config: dict[str, Any], options: Options) -> int:
     async with client_of(options) as client:
         await check_record_limit(client, config)
         topic = await client.alter_topic(options.topic, config=config)

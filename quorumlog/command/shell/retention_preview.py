@@ -1,0 +1,99 @@
+"""Counts the records that a new retention limit would delete, so that a terminal user can confirm it."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any
+
+from quorumlog.command.shell.confirmation import declined
+from quorumlog.command.shell.connection import client_of, run
+from quorumlog.command.shell.options import Options
+from quorumlog.command.terminal.output import complain, counted
+
+if TYPE_CHECKING:
+    from quorumlog.client.admin.describe import Topic
+    from quorumlog.client.aio import AsyncClient
+
+
+def declined_loss(options: Options, loss: Callable[[AsyncClient], Coroutine[Any, Any, str]]) -> int | None:
+    """On a terminal, ask for confirmation if `loss` describes one. Return the exit code of a refusal."""
+    from quorumlog.client.base.errors import PermissionDenied
+
+    async def preview() -> int:
+        async with client_of(options) as client:
+            try:
+                text = await loss(client)
+            except PermissionDenied:
+                text = "this change may delete records, which you are not permitted to count"
+        if text:
+            complain(text)
+        return bool(text)
+
+    if options.yes or not (sys.stdin.isatty() and sys.stderr.isatty()) or not run(preview):
+        return None
+    return declined(options, "deleting records", "apply the change")
+
+
+async def topic_loss(client: AsyncClient, name: str, config: dict[str, Any]) -> str:
+    """Describe what these topic settings would delete now; "" if nothing."""
+    from quorumlog.client.admin.topic_limits import TopicLimits
+    from quorumlog.proto.entry_pb2 import CLEANUP_COMPACT
+
+    limits = TopicLimits().with_config(config).to_message()
+    topic = await client.describe_topic(name)
+    expired = await _expired(client, topic, limits.retention_ms)
+    measures = await client.measure_topic(name) if limits.retention_bytes else ()
+    sizes = {each.partition: each.bytes for each in measures}
+    exact = count = 0
+    for each in topic.partitions:
+        excess = each.records - limits.retention_records if limits.retention_records else 0
+        certain = max(0, excess, expired.get(each.partition, 0))
+        exact += certain
+        count += max(certain, _beyond(each.records, sizes.get(each.partition, 0), limits.retention_bytes))
+    total, lines = counted(topic.records, "record"), []
+    if count:
+        bound = "up to about " if count > exact else "up to " if topic.cleanup == "compact" else ""
+        lines.append(f"{name}: this limit deletes {bound}{count:,} of {total}")
+    if limits.cleanup == CLEANUP_COMPACT and topic.cleanup != "compact" and topic.records:
+        lines.append(f"{name}: compaction deletes all but the newest record of each key, out of {total}")
+    return "\n".join(lines)
+
+
+async def cluster_loss(client: AsyncClient, key: str, value: str) -> str:
+    """Describe what this value of log.retention_age or log.retention_bytes would delete; "" if nothing."""
+    from quorumlog.proto.units import duration_us, size_bytes
+
+    if value == "default":
+        return f"the nodes' own {key} will apply, and deletes records if it is lower"
+    is_age = key == "log.retention_age"
+    try:
+        limit = duration_us(value) // 1000 if is_age else size_bytes(value)
+    except ValueError:  # "none", or a value that the node rejects
+        return ""
+    topics = [each for each in await client.list_topics() if each.cleanup != "compact" and each.records]
+    total = sum(each.records for each in topics)
+    if is_age:
+        count = sum([sum((await _expired(client, each, limit)).values()) for each in topics])
+    else:
+        count = _beyond(total, max(node.log_bytes for node in (await client.status()).nodes), limit)
+    bound = "up to" if is_age else "up to about"  # only whole segments are deleted
+    return (
+        f"this limit deletes {bound} {count:,} of {counted(total, 'record')} in all topics" if count else ""
+    )
+
+
+async def _expired(client: AsyncClient, topic: Topic, age_ms: int) -> dict[int, int]:
+    """Count the records above an age in each partition. An age of 0 means no limit."""
+    if not age_ms:
+        return {}
+    starts = await client.offsets_for_time(topic.name, max(0, time.time_ns() // 1_000_000 - age_ms))
+    return {
+        each.partition: max(0, starts.get(each.partition, 0) - each.start_offset) for each in topic.partitions
+    }
+
+
+def _beyond(records: int, size: int, limit: int) -> int:
+    """Estimate the records beyond a size limit from their average size."""
+    return records - records * limit // size if 0 < limit < size else 0
