@@ -175,6 +175,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             ended = await asyncio.gather(
                 *(part.__aexit__(kind, error, None) for part in parts), return_exceptions=True
             )
+            await connection.topics.close()
         finally:
             await connection.close()
         for failure in ended:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import difflib
+import math
+import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
+from contextvars import Context
 from typing import TypeAlias
 
 from quorumlog.client.base import errors
@@ -22,57 +25,141 @@ WAIT_S = 0.5
 COMPARED = 50
 LENGTHS_APART = 4
 
+# Using a description of this age refreshes it in the background.
+REFRESH_S = 2.0
+# An older one is used only after its refresh has had WAIT_S to finish. Only a sender that was idle waits.
+EXPIRY_S = 4.0
+TOPICS_MAX = 20_000  # a cluster has no more; the oldest entries are evicted
+_REQUESTS_MAX = 8  # concurrent lookups, and as many refreshes: far below a node's limit of calls
+_CLOSE_WAIT_S = 0.1  # a cancelled gRPC call may report to a closed loop, so let refreshes finish
+
 
 class Topics:
-    """Describes each topic once, and again after forget()."""
+    """Caches topic descriptions, and refreshes those that are in use. A failed refresh keeps the old one."""
 
     def __init__(self, describe: Describe, default_deadline: Callable[[], Deadline]) -> None:
         self._request_description = describe
         self._default_deadline = default_deadline
         self._partitions: dict[str, int] = {}
-        self._described_at: dict[str, Token] = {}  # topic -> token of the newest description
+        self._described_at: dict[str, Token] = {}  # topic -> token of a state that has its description
         self._ids: dict[str, int] = {}  # as of the same
         self.record_limits: dict[str, int] = {}  # topic -> bytes, of those that have such a limit
-        self._describing = asyncio.Lock()
+        self._checked_s: dict[str, float] = {}  # when the last lookup or refresh ended
+        self._refreshes: dict[str, tuple[asyncio.Task[None], Deadline]] = {}  # with the end of senders' wait
+        self._used: set[str] = set()  # since their last refresh began
+        self._lookup_slots = asyncio.Semaphore(_REQUESTS_MAX)
+        self._refresh_slots = asyncio.Semaphore(_REQUESTS_MAX)
         self._asking: Counter[str] = Counter()  # callers of partitions(), by topic
+        self._turns: dict[str, asyncio.Lock] = {}  # first come, first served: senders stay in order
 
     async def partitions(self, topic: str, *, fresh: bool = False, deadline: Deadline | None = None) -> int:
         """Return how many partitions a topic has. Raises UnknownTopic, Timeout."""
         deadline = deadline or self._default_deadline()
+        if fresh:  # without a turn, so that a consumer's lookup does not delay senders
+            return await self._look_up(topic, deadline)
+        if (count := self.known_partitions(topic)) is not None:
+            return count
+        turn = self._turns.setdefault(topic, asyncio.Lock())
         self._asking[topic] += 1
         try:
-            await self._turn_to_describe(topic, deadline)  # first come, first served: senders stay in order
+            await _acquire(turn, topic, deadline)
             try:
-                if fresh or topic not in self._partitions:
-                    self._partitions[topic] = await self._describe(topic, deadline)
-                return self._partitions[topic]
+                if topic in self._partitions:
+                    await self._revalidate(topic, deadline)
+                return self._partitions.get(topic) or await self._look_up(topic, deadline)
             finally:
-                self._describing.release()
+                turn.release()
         finally:
             self._asking[topic] -= 1
-
-    async def _turn_to_describe(self, topic: str, deadline: Deadline) -> None:
-        try:
-            async with asyncio.timeout(deadline.left_s):
-                await self._describing.acquire()
-        except TimeoutError:
-            raise errors.Timeout(f"{topic}: no node has described it in time") from None
-
-    async def _describe(self, topic: str, deadline: Deadline) -> int:
-        answer = await self._request_description(topic, self.described_at(topic), deadline)
-        self._described_at[topic] = Token(answer.token)
-        self._ids[topic] = answer.topic.topic_id
-        self.record_limits.pop(topic, None)
-        if limit := answer.topic.settings.max_record_bytes:
-            self.record_limits[topic] = limit
-        return len(answer.topic.partitions)
+            if not self._asking[topic]:
+                del self._asking[topic], self._turns[topic]
 
     def known_partitions(self, topic: str) -> int | None:
-        """Return how many partitions a topic has if that is known already: the fast path of every send.
+        """Return a topic's cached partition count, in any thread: the fast path of every send.
 
-        While earlier callers of partitions() still wait, the answer is None: later ones stay behind them.
+        None: call partitions(), because a refresh is due or earlier callers are waiting there.
         """
-        return None if self._asking[topic] else self._partitions.get(topic)
+        if topic in self._turns:
+            return None
+        if (age_s := time.monotonic() - self._checked_s.get(topic, 0.0)) >= REFRESH_S:
+            refresh = self._refreshes.get(topic)
+            if refresh is None or (age_s >= EXPIRY_S and not refresh[1].is_over):
+                return None
+        if (count := self._partitions.get(topic)) is not None:
+            self._used.add(topic)
+        return count
+
+    async def close(self) -> None:
+        """End the refreshes that are in flight."""
+        if tasks := [task for task, _ in self._refreshes.values()]:
+            await asyncio.wait(tasks, timeout=_CLOSE_WAIT_S)
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    async def _look_up(self, topic: str, deadline: Deadline) -> int:
+        await _acquire(self._lookup_slots, topic, deadline)
+        try:
+            while True:
+                known = self.described_at(topic)
+                answer = await self._request_description(topic, known, deadline)
+                newest = self.described_at(topic)
+                if newest == known or Token(answer.token).covers(newest):
+                    self._store(topic, answer)
+                if topic in self._partitions:  # from this response, or from a newer one that overtook it
+                    return self._partitions[topic]
+        finally:
+            self._lookup_slots.release()
+
+    async def _revalidate(self, topic: str, deadline: Deadline) -> None:
+        age_s = time.monotonic() - self._checked_s[topic]
+        if age_s < REFRESH_S:
+            return
+        if topic not in self._refreshes:
+            # Topics in use are refreshed together, so that a producer sees related changes at the same time.
+            due_s = time.monotonic() - REFRESH_S / 2
+            others = [each for each in self._used.copy() if self._checked_s.get(each, math.inf) <= due_s]
+            for each in (topic, *others):
+                self._start_refresh(each, Deadline.after(min(WAIT_S, deadline.left_s / 2)))
+        task, wait = self._refreshes[topic]
+        if age_s >= EXPIRY_S and not wait.is_over:
+            await asyncio.wait([task], timeout=wait.left_s)
+
+    def _start_refresh(self, topic: str, wait: Deadline) -> None:
+        self._used.discard(topic)
+        if topic not in self._refreshes:
+            task = asyncio.create_task(self._refresh(topic), context=Context())  # outside the caller's trace
+            task.add_done_callback(lambda _: self._refreshes.pop(topic))
+            self._refreshes[topic] = task, wait
+
+    async def _refresh(self, topic: str) -> None:
+        async with self._refresh_slots:
+            known, answer, is_deleted = self.described_at(topic), None, False
+            try:
+                answer = await self._request_description(topic, known, self._default_deadline())
+            except errors.QuorumlogError as error:
+                is_deleted = isinstance(error, errors.UnknownTopic)
+        if topic not in self._partitions or self.described_at(topic) != known:
+            return  # the cache has learned something newer meanwhile
+        if is_deleted:
+            self.forget(topic)
+        elif answer is None:
+            self._checked_s[topic] = time.monotonic()
+        else:
+            self._store(topic, answer)
+
+    def _store(self, topic: str, answer: service_pb2.TopicResponse) -> None:
+        self._described_at.pop(topic, None)  # moves it to the end of the eviction order
+        self._described_at[topic] = Token(answer.token)
+        self._ids[topic] = answer.topic.topic_id
+        if limit := answer.topic.settings.max_record_bytes:
+            self.record_limits[topic] = limit
+        else:
+            self.record_limits.pop(topic, None)
+        self._partitions[topic] = len(answer.topic.partitions)
+        self._checked_s[topic] = time.monotonic()
+        if len(self._described_at) > TOPICS_MAX:
+            self.forget(next(iter(self._described_at)))
 
     def check_record(self, topic: str, size: int) -> None:
         """Raise RecordTooLarge if a record of so many bytes is beyond its topic's limit."""
@@ -100,12 +187,24 @@ class Topics:
     def replaced(self, topic: str, created_at: Token) -> None:
         """Take note that another topic has this name since `created_at`."""
         self._described_at[topic] = self.described_at(topic).merged(created_at)
+        self._partitions.pop(topic, None)
 
     def forget(self, topic: str) -> None:
         """Describe the topic again when it is needed next."""
         self._partitions.pop(topic, None)
         self._described_at.pop(topic, None)
         self._ids.pop(topic, None)
+        self._checked_s.pop(topic, None)
+        self._used.discard(topic)
+        self.record_limits.pop(topic, None)
+
+
+async def _acquire(lock: asyncio.Lock | asyncio.Semaphore, topic: str, deadline: Deadline) -> None:
+    try:
+        async with asyncio.timeout(deadline.left_s):
+            await lock.acquire()
+    except TimeoutError:
+        raise errors.Timeout(f"{topic}: no node has described it in time") from None
 
 
 async def suggest(

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from quorumlog.client.base.arguments import topic_name
+from quorumlog.client.base.errors import UnknownPartition
 from quorumlog.client.connection.connection import Connection, Node
 from quorumlog.client.consumer.options import Consistency, consistency_of
 from quorumlog.client.consumer.starts import StartAt
@@ -57,6 +58,11 @@ async def offsets_of(
     while True:
         count = await connection.topics.partitions(topic, deadline=deadline)
         wanted = [(partition, where) for partition in range(count)]
-        offsets, _ = await look_up(connection, topic, wanted, fresh, deadline=deadline)
+        try:
+            offsets, _ = await look_up(connection, topic, wanted, fresh, deadline=deadline)
+        except UnknownPartition:
+            if await connection.topics.partitions(topic, fresh=True, deadline=deadline) >= count:
+                raise
+            continue  # it was recreated with fewer partitions
         if await connection.topics.partitions(topic, deadline=deadline) <= count:  # else it has grown
             return dict(enumerate(offsets))

@@ -215,7 +215,11 @@ class AsyncTable(Surface, Generic[K, V]):
     async def _put_if(self, key: bytes, value: bytes | None, place: tuple[int, int] | None) -> RecordMetadata:
         """Write if the key's entry comes from this place. Other keys may change meanwhile."""
         follower, deadline = self._follower, self._connection.deadline()
-        partition = partition_of_key(key, len(follower.positions)) if place is None else place[0]
+        if place is None:
+            count = await self._connection.topics.partitions(self._topic, deadline=deadline)
+            partition = partition_of_key(key, max(count, len(follower.positions)))
+        else:
+            partition = place[0]
         while True:
             found = self._store.get(key)
             if (None if found is None else found.place) != place:

@@ -9,7 +9,7 @@ from typing import Any
 
 from quorumlog.client.base import arguments
 from quorumlog.client.base.arguments import Headers
-from quorumlog.client.base.errors import EncodingFailed
+from quorumlog.client.base.errors import EncodingFailed, OutOfSequence, UnknownPartition, UnknownTopic
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.connection.connection import Connection
@@ -100,7 +100,16 @@ async def commit(
         except (ValueError, MemoryError) as error:
             raise EncodingFailed(f"transaction: {error}") from error
         conditions = Conditions(content.guards, content.commit, content.settles, span)
-        response = await transactor.commit(placed, conditions, deadline, mark, again=again)
+        try:
+            response = await transactor.commit(placed, conditions, deadline, mark, again=again)
+        except OutOfSequence:
+            # Nothing was applied. A recreated topic expects sequence 0, and so does a new epoch.
+            await transactor.open(deadline)
+            response = await transactor.commit(placed, conditions, deadline, mark)
+        except (UnknownTopic, UnknownPartition):
+            for topic in counts:
+                connection.topics.forget(topic)
+            raise
     return _result(len(content.records), placed, response)
 
 

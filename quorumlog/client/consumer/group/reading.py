@@ -60,7 +60,9 @@ class GroupReading:
 
     def end(self, partitions: Iterable[TopicPartition]) -> None:
         """Have these no more."""
-        self._core.revoke([each for each in partitions if each in self._core.cursors])
+        for each in self._core.revoke([each for each in partitions if each in self._core.cursors]):
+            self._before.pop(each, None)  # it may hold a whole batch
+            self._confirmed.pop(each, None)
         self._follow()
 
     def go_back(self, partition: TopicPartition, offset: int) -> None:
