@@ -190,6 +190,8 @@ async def consume(options: Options) -> int:
         if end not in (None, "latest"):
             _refuse_two_ends(options.offset)
         end = "latest"
+    if options.group is not None:
+        _check_group(options, end)
     return await _print(options, wanted.start, end, options.num, reverse=options.reverse, group=options.group)
 
 
@@ -229,6 +231,7 @@ async def _print(
     group: str | None = None,
 ) -> int:
     """Print records up to the first limit."""
+    from quorumlog.command.consume.group_end import POLL_MS, GroupEnd, end_offsets
     from quorumlog.command.consume.printer import reader_watched, show_of
     from quorumlog.command.consume.selection import Selection
 
@@ -244,16 +247,20 @@ async def _print(
             *topics,
             partitions=options.partition or None,
             start=start,
-            end=end,
+            end=None if group else end,
             from_node=options.node,
             consistency=options.consistency,
             after=options.after,
             reverse=reverse,
             group=group,
+            config={"commit_interval_ms": POLL_MS} if group and end else None,
         )
+        getbatch = consumer.getbatch
+        if group and end:
+            getbatch = GroupEnd(client, consumer, group, await end_offsets(client, topics)).getbatch
         async with consumer, reader_watched():
             while left:
-                batch = await consumer.getbatch(options.timeout_ms)
+                batch = await getbatch(options.timeout_ms)
                 if batch is None:
                     break
                 shown = show(batch, left)
@@ -277,6 +284,17 @@ async def _matching(client: AsyncClient, patterns: Sequence[str]) -> list[str]:
             f"--regex: no topic matches {' or '.join(patterns)}", hint="list the topics: quorumlog topic ls"
         )
     return found
+
+
+def _check_group(options: Options, end: Start | None) -> None:
+    from quorumlog.client.base.errors import UnknownOption
+
+    if options.reverse or options.partition:
+        raise UnknownOption("--group cannot be combined with --reverse or --partition")
+    if end not in (None, "latest"):
+        raise UnknownOption(
+            f"--group cannot stop at the end of --offset {options.offset}; use --exit or --num"
+        )
 
 
 def _refuse_two_ends(offset: str) -> None:
