@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import io
+import logging
 from collections.abc import Iterator
 from contextlib import redirect_stdout
 
 import pytest
 import yaml
 
+from quorumlog.command.shell import connection
 from quorumlog.command.terminal.output import be_quiet, complain, note, print_structured, print_table
 
 
@@ -78,3 +80,19 @@ def test_quiet_omits_hints_but_not_errors(capsys: pytest.CaptureFixture[str]) ->
     note("a hint")
     complain("an error")
     assert capsys.readouterr().err == "an error\n"
+
+
+def test_client_warnings_are_printed_by_default(capsys, monkeypatch):
+    log = logging.getLogger("quorumlog.client")
+    monkeypatch.setattr(log, "propagate", False)  # pytest has handlers on the root logger
+    monkeypatch.setattr(log, "handlers", [])
+    monkeypatch.setattr(log, "level", logging.NOTSET)
+    log.setLevel(logging.INFO)
+
+    async def command():
+        log.info("connected")
+        log.warning("reads may be stale")
+
+    connection.run(command)
+    log.setLevel(logging.NOTSET)
+    assert capsys.readouterr() == ("", "warning: reads may be stale\n")

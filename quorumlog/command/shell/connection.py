@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.profile_file import profile_path
-from quorumlog.command.terminal.output import note
+from quorumlog.command.terminal.output import note, warn_on_stderr
 from quorumlog.proto.protocol import DEFAULT_SERVERS
 
 if TYPE_CHECKING:
@@ -190,6 +190,7 @@ def run(
         from uvloop import new_event_loop
     except ImportError:
         new_event_loop = asyncio.new_event_loop  # type: ignore[assignment]
+    warn_on_stderr()
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         return runner.run(_LateCoroutine(lambda: command(*arguments, **named)))
 

@@ -8,6 +8,7 @@ import os
 import re
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from unicodedata import category, east_asian_width
 
@@ -204,6 +205,18 @@ def log_to_stderr() -> None:
     logger = logging.getLogger("quorumlog.client")
     logger.addHandler(handler)
     logger.setLevel(logging.DEBUG)
+
+
+def warn_on_stderr() -> None:
+    """Print logged warnings in the CLI's style, unless --verbose has installed a handler for them."""
+    import logging
+
+    class Warnings(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            with suppress(OSError):  # a closed stderr must not fail the call that logs
+                complain(f"{record.levelname.lower()}: {self.format(record)}")
+
+    logging.lastResort = Warnings(logging.WARNING)
 
 
 def _made_visible(record: logging.LogRecord) -> bool:
