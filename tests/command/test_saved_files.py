@@ -6,6 +6,7 @@ import pytest
 
 from quorumlog.command.group.offsets import parse_offsets
 from quorumlog.command.produce.csv_format import BadTable, CsvFormat
+from quorumlog.command.produce.line_ends import LineEnds
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.passwords import read_secret
 from quorumlog.command.shell.profiles import parse_profiles
@@ -139,3 +140,27 @@ async def test_json_carries_the_largest_records(node, client):
     done = await run(None, "-s", node.address, "produce", "copy", "-J", stdin=printed.out.encode())
     assert done.code == 0, done.err
     assert await contents(client, "copy") == await contents(client, "t")
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ('id,name\n1, "Ada"', "Ada"),
+        ('"id" , "name"\n1 , " Ada, ""L""\n" ', ' Ada, "L"\n'),
+        ("id | name\n1  | Ada ", "Ada"),
+        ("id,name\n1, Ada", " Ada"),
+        ('id,name\n1,"a, ""b"" ,c"', 'a, "b" ,c'),
+    ],
+)
+def test_spaces_around_csv_fields(text, name):
+    assert rows(text) == [{"id": "1", "name": name}]
+
+
+@pytest.mark.parametrize(
+    ("is_structured", "content", "text"),
+    [(True, b"a\rb\r", b"a\nb\n"), (True, b'a\r\n"\r"', b'a\n"\r"'), (False, b"a\rb\r", b"a\rb\r")],
+)
+def test_a_bare_cr_ends_a_line_or_is_reported(is_structured, content, text, capsys):
+    stream = LineEnds(is_structured=is_structured)
+    assert b"".join(stream.feed(bytes([byte])) for byte in content) + stream.feed(b"", final=True) == text
+    assert capsys.readouterr().err.count("warning") == (not is_structured)

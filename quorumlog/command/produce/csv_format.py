@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import csv
 import json
+import re
 from collections import Counter
+from itertools import pairwise
 from typing import Final
 
 from quorumlog.client.producer.outgoing import ProducerRecord
@@ -26,6 +28,8 @@ class CsvFormat:
         self._names: list[str] = []
         self._open: list[str] = []  # the lines of a row that ends within quotes so far
         self._open_size = 0
+        self._is_padded = False  # the header has a space next to each delimiter
+        self.kept_spaces: str | None = None  # the file's first unquoted field whose outer spaces were kept
         csv.field_size_limit(2 * row_size_max + 1)  # the open lines, and one more
 
     def parse(self, line: bytes) -> ProducerRecord | None:
@@ -53,7 +57,7 @@ class CsvFormat:
         """Prepare for the next file, which has its own header. Raises BadTable."""
         if self._open:
             raise self._unclosed()
-        self._delimiter, self._names = self._given, []
+        self._delimiter, self._names, self.kept_spaces = self._given, [], None
 
     def _unclosed(self) -> BadTable:
         return BadTable(f"a quote is not closed in the row that starts with {self._open[0][:40]!r}")
@@ -64,7 +68,8 @@ class CsvFormat:
         line = ('"' if self._open else "") + line.replace("\r", " ")
         if not self._names and self._delimiter is None:
             return line.count('"') % 2 == 1
-        return next(csv.reader([f"{line}\n"], delimiter=self._delimiter or ","))[-1].endswith("\n")
+        reader = csv.reader([f"{line}\n"], delimiter=self._delimiter or ",", skipinitialspace=True)
+        return next(reader)[-1].endswith("\n")
 
     def _read_header(self, row: str) -> None:
         if "\0" in row:
@@ -75,7 +80,13 @@ class CsvFormat:
         if not row.strip(f'{_DELIMITERS}" '):
             return
         self._delimiter = self._delimiter or _delimiter_of(row)
-        names = [name.strip() for name in _fields(row, self._delimiter or ",")]
+        delimiter = self._delimiter or ","
+        cells = "_".join(row.rstrip(f"{delimiter} ").split('"')[::2]).split(delimiter)
+        self._is_padded = len(cells) > 1 and all(
+            " " in left[-1:] + right[:1] for left, right in pairwise(cells)
+        )
+        names = [name.strip() for name in _fields(self._unpadded(row, delimiter), delimiter)]
+        self.kept_spaces = None
         while names and not names[-1]:
             names.pop()
         if twice := [name for name, count in Counter(names).items() if count > 1]:
@@ -94,7 +105,7 @@ class CsvFormat:
                 advice = "delete the lines above the header, or set the delimiter with -D"
                 raise BadTable(f"the first row, {self._names[0][:40]!r}, has only one column: {advice}")
             self._delimiter = ","
-        fields, count = _fields(row, self._delimiter), len(self._names)
+        fields, count = _fields(self._unpadded(row, self._delimiter), self._delimiter), len(self._names)
         if not any(fields):
             return None
         if len(fields) < count or any(fields[count:]):
@@ -102,6 +113,21 @@ class CsvFormat:
         value = dict(zip(self._names, fields, strict=False))
         key = None if self._key_field is None else value[self._key_field].encode()
         return ProducerRecord(json.dumps(value, ensure_ascii=False).encode(), key)
+
+    def _unpadded(self, row: str, delimiter: str) -> str:
+        """Remove the spaces around quoted fields, and around all fields if the header is padded too."""
+        bounded = f"{delimiter}{row}{delimiter}"
+        if delimiter == " " or not (f" {delimiter}" in bounded or f"{delimiter} " in bounded):
+            return row
+        end = re.escape(delimiter)
+        fields = re.findall(rf'( *+"(?:[^"]++|"")*+" *+|[^{end}]*+){end}', row + delimiter)
+        for at, field in enumerate(fields):
+            bare = field.strip(" ")
+            if self._is_padded or bare.startswith('"'):
+                fields[at] = bare
+            elif bare != field and self.kept_spaces is None:
+                self.kept_spaces = field
+        return delimiter.join(fields)
 
 
 def _delimiter_of(header: str) -> str | None:

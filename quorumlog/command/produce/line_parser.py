@@ -9,6 +9,7 @@ from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.command.produce.csv_format import CsvFormat
 from quorumlog.command.produce.input_format import InputFormat
 from quorumlog.command.produce.json_format import JsonFormat, KeyedJson
+from quorumlog.command.produce.line_ends import LineEnds
 from quorumlog.command.produce.lines import LineSplitter
 from quorumlog.command.shell.ignored_options import given, warn_ignored
 from quorumlog.command.shell.options import Options
@@ -49,8 +50,11 @@ class LineParser:
 
     def text_stream(self) -> TextStream | None:
         """Return the decoder for the next file; None: its bytes stay as they are."""
-        is_exact = self._options.raw or self._options.whole
-        return None if is_exact else TextStream(crlf=self._delimiter is None)
+        if self._options.raw or self._options.whole:
+            return None
+        if self._delimiter is not None:
+            return TextStream(crlf=False)
+        return LineEnds(is_structured=isinstance(self._format, CsvFormat | JsonFormat | KeyedJson))
 
     def parse(self, line: bytes) -> ProducerRecord | None:
         """Parse a line; None: it is not a record. Raises ValueError for a bad line, BadTable."""
@@ -74,6 +78,8 @@ class LineParser:
     def end_file(self) -> None:
         """Check that the file is complete. Raises BadTable."""
         if isinstance(self._format, CsvFormat):
+            if (field := self._format.kept_spaces) is not None:
+                complain(f"warning: spaces around unquoted CSV fields were kept, as in {field[:40]!r}")
             self._format.end_file()
 
 
