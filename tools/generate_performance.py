@@ -21,6 +21,8 @@ RESULTS = ROOT / "bench" / "results" / "latest.json"
 _ROW = re.compile(r"^\| `(?P<case>[a-z0-9-]+)` \| (?P<work>[^|]+) \|.*$", re.MULTILINE)
 _WAITING = re.compile(r"<!-- (?P<row>\| `(?P<case>[a-z0-9-]+)` \| [^|]+ \|) -->\n")
 _PEERS = {"nats": "NATS", "nats-memory": "NATS without fsync", "1 files": "1 file"}
+# Bulk writes are not comparable with the one call per record that NATS gets in these cases.
+_BULK = ("produce-pipelined-", "growth-nodes-")
 
 
 def number(value: float) -> str:
@@ -34,6 +36,8 @@ def row(result: dict[str, Any], work: str) -> str:
     if "memory_mb" in result["figures"]:
         ours += f", in {number(result['figures']['memory_mb'])} MB"
     peers = [f"{_PEERS.get(name, name)}: {number(each['value'])}" for name, each in result["peers"].items()]
+    if result["case"].startswith(_BULK):
+        peers = []
     return f"| `{result['case']}` | {work} | {ours} | {'; '.join(peers)} | {len(result['values'])} |"
 
 

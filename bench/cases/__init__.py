@@ -62,6 +62,7 @@ CASES = (
     Case(("produce-at-rate",), writes.at_rate),
     Case(("produce-concurrent",), writes.concurrent),
     Case(("produce-connections",), processes.connections),
+    Case(("produce-per-record",), pipelined.per_record),
     Case(("produce-pipelined-100",), pipelined.small),
     Case(("produce-pipelined-1k",), pipelined.large),
     Case(("produce-pipelined-100-lz4",), pipelined.small_lz4),

@@ -43,6 +43,39 @@ async def produce(producer: AsyncProducer, topic: str, values: Sequence[bytes], 
     return time.perf_counter() - began
 
 
+async def per_record(run: Run) -> Sequence[Result]:
+    """Measure one call per record of 100 B on both sides: submit(), and publish_async() of NATS."""
+    values = payloads(100, compressible=False)
+    async with run.sides("nats") as sides, sides.ours.client.producer() as producer:
+        topic = await sides.ours.target()
+
+        async def once(side: Side) -> Sample:
+            if isinstance(side, NatsCluster):
+                return await published(side, values)
+            await producer.send(topic, values[0])
+            began, cpu_s = time.perf_counter(), time.process_time()
+            deliveries = [
+                await producer.submit(topic, values[at % len(values)]) for at in range(_NATS_RECORDS)
+            ]
+            for delivery in deliveries:
+                await delivery
+            return _rate(len(deliveries), began, cpu_s)
+
+        series = await run.alternate(sides, once)
+        what = (
+            "100 B (random bytes), one call and one awaited acknowledgement per record, one client process, "
+            f"pipelined, up to {_NATS_RECORDS:,} per repeat; CPU in seconds per million records"
+        )
+        limit = run.limits.records(100)
+        return [run.result("produce-per-record", "records/s", "higher", series, sides, what, limit=limit)]
+
+
+def _rate(count: int, began: float, cpu_s: float) -> Sample:
+    """Return records/s, with the client's CPU time, which shows whether the client is the bottleneck."""
+    used_s = time.process_time() - cpu_s
+    return Sample(count / (time.perf_counter() - began), figures={"cpu_s_client": used_s / count * 1e6})
+
+
 async def small(run: Run) -> Sequence[Result]:
     """Measure values of 100 B."""
     return await _pipelined(run, "produce-pipelined-100", 100, 500_000, None)
@@ -102,9 +135,9 @@ async def published(side: NatsCluster, values: Sequence[bytes]) -> Sample:
     async with connected(await side.addresses()) as stream:
         await stream.publish(side.stream, values[0])
         futures: list[asyncio.Future[Any]] = []
-        began = time.perf_counter()
+        began, cpu_s = time.perf_counter(), time.process_time()
         while len(futures) < _NATS_RECORDS and time.perf_counter() < began + _NATS_S:
             payload = values[len(futures) % len(values)]
             futures.append(await publish_async(stream, side.stream, payload))
         await asyncio.gather(*futures)
-        return Sample(len(futures) / (time.perf_counter() - began))
+        return _rate(len(futures), began, cpu_s)
