@@ -19,6 +19,7 @@ from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.log import Log
 from quorumlog.storage.view import ActiveView
 from tests.golden import make, make_archive, make_cleaned
+from tests.previous import records
 
 HERE = Path(__file__).parent
 VERSIONS = sorted(path for path in HERE.iterdir() if path.name.startswith("version-"))
@@ -110,10 +111,25 @@ def test_archive_files_are_written_and_read_as_ever(newest_only: bool, tmp_path:
     assert read == ({14: values[14]} | without_key if newest_only else values | without_key)
 
 
-def test_a_directory_with_archive_files_of_each_kind_opens(tmp_path: Path) -> None:
-    with tarfile.open(HERE / "cleaned.tar.gz") as packed:
+def unpack(name: str, directory: Path) -> None:
+    with tarfile.open(HERE / name) as packed:
         packed.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
-        packed.extractall(tmp_path)
+        packed.extractall(directory)
+
+
+def test_a_directory_of_format_version_3_opens_and_upgrades(tmp_path: Path) -> None:
+    unpack("format-3.tar.gz", tmp_path)
+    assert verify.main([str(tmp_path / "data")]) == 0
+    with quorumlog.open(tmp_path / "data") as log:
+        records.resume(log)
+        assert log.status().feature_level == 3
+        log.upgrade()
+        assert [(each.name, each.mark) for each in log.list_producers()] == [("relay", 41)]
+    assert verify.main([str(tmp_path / "data")]) == 0
+
+
+def test_a_directory_with_archive_files_of_each_kind_opens(tmp_path: Path) -> None:
+    unpack("cleaned.tar.gz", tmp_path)
     assert verify.main([str(tmp_path / "data")]) == 0
     with quorumlog.open(tmp_path / "data", settings=make_cleaned.SETTINGS) as log:
         for topic, offsets in make_cleaned.OFFSETS.items():

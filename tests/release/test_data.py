@@ -23,11 +23,11 @@ from tests.support.waiting import UNIT_S, eventually
 SETTINGS = {"log.segment_entries": 8}  # so there are sealed segments and snapshots
 ARCHIVE_LEVEL = 2  # has consumer groups, queues, compaction, archive files and backups
 
-WRITER = f"""
-import runpy, sys, quorumlog, quorumlog.client
-target, *programs = sys.argv[1:]
+WRITER = """
+import json, runpy, sys, quorumlog, quorumlog.client
+target, settings, *programs = sys.argv[1:]
 if target.startswith("/"):
-    opened = quorumlog.open(target, settings={SETTINGS!r})
+    opened = quorumlog.open(target, settings=json.loads(settings))
 else:
     opened = quorumlog.client.Client(target, connect_timeout_ms=60_000)
 with opened as client:
@@ -47,12 +47,17 @@ def programs_of(release: Build) -> list[ModuleType]:
 
 
 @contextmanager
-def written(release: Build, target: str, data: Path) -> Iterator[Popen[str]]:
+def written(
+    release: Build, target: str, data: Path, settings: dict[str, str] | None = None
+) -> Iterator[Popen[str]]:
     """Fill a node, or an embedded log. The writer keeps it open until its stdin is closed."""
-    with release.running("-c", WRITER, target, *(each.__file__ for each in programs_of(release))) as writer:
+    programs = [each.__file__ for each in programs_of(release)]
+    with release.running("-c", WRITER, target, json.dumps(SETTINGS | (settings or {})), *programs) as writer:
         assert writer.stdout.readline() == "written\n"
         if release.level >= ARCHIVE_LEVEL:
             eventually(lambda: list(data.rglob("*.data")), "there is an archive file", 90)
+        eventually(lambda: list(data.rglob("*.state")), "there is a snapshot")
+        assert len(list(data.rglob("*.log"))) > 1
         yield writer
 
 
