@@ -29,6 +29,7 @@ READS: Final = frozenset(
     if "require_current" in message.fields_by_name
 )
 _POLL_S: Final = 0.5  # also before the first poll: nodes recover from a common pause sooner
+_IDLE_S: Final = 15.0  # the watch ends so long after the last read, or it would keep a dropped client alive
 _WARN_S: Final = 60.0
 
 
@@ -50,18 +51,19 @@ class StaleReads:
         self._is_allowed = False
         self._streams: WeakKeyDictionary[ResponseStream, None] = WeakKeyDictionary()  # see opened()
         self._watch: asyncio.Task[None] | None = None
-        self._warned_s = -math.inf
+        self._read_s = self._warned_s = -math.inf
 
     def prepare(self, request: Any, target: Target) -> None:
         """Set `require_current` for the next attempt, if the request is a read."""
         if type(request) not in READS:
             return
+        self._read_s = time.monotonic()
         request.require_current = not (self._is_allowed or target.accepts_stale)
-        if request.require_current or time.monotonic() < self._warned_s + _WARN_S:
+        if request.require_current or self._read_s < self._warned_s + _WARN_S:
             return
         if getattr(request, "consistency", None) == service_pb2.CONSISTENCY_LINEARIZABLE:
             return  # it fails instead
-        self._warned_s = time.monotonic()
+        self._warned_s = self._read_s
         cause = "no reachable node is in touch with a majority"
         if not self._is_allowed:
             cause = f"the selected node at {target.address} is lagging or has no leader"
@@ -87,6 +89,8 @@ class StaleReads:
         try:
             await asyncio.sleep(_POLL_S)
             while not await self._has_current_node():
+                if not self._streams and time.monotonic() > self._read_s + _IDLE_S:
+                    return
                 self._is_allowed = True
                 await asyncio.sleep(_POLL_S)
             if self._is_allowed:

@@ -6,6 +6,7 @@ import asyncio
 import math
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
@@ -111,6 +112,11 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         """A stream is of no interest any more."""
         if self._streams.pop(number, None) is not None:
             self.send(Kind.CANCEL, number)
+
+    def abort_threadsafe(self) -> None:
+        """Close the socket from any thread."""
+        with suppress(RuntimeError):  # the event loop is closed
+            self._loop.call_soon_threadsafe(self.transport.abort)
 
     def close(self, why: QuorumlogError) -> None:
         """End the connection, and with it everything under way."""

@@ -11,12 +11,14 @@ import asyncio
 import logging
 import ssl
 import time
+import weakref
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from quorumlog.client.base import errors
+from quorumlog.client.base import errors, forking
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ProduceStream, Response, ResponseStream, lost
 from quorumlog.client.connection.tls import Tls, authorization_of
@@ -48,6 +50,8 @@ class WireLink:
         self._dialling: dict[str, asyncio.Task[None]] = {}
         self._not_before_s: dict[str, float] = {}
         self._is_closed = False
+        # The event loop keeps open sockets alive, so they would outlive a client that is never closed.
+        weakref.finalize(self, _abort_all, self._connections, forking.generation()).atexit = False
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
         """See Link."""
@@ -168,7 +172,7 @@ class WireLink:
     async def _dial(self, address: str) -> None:
         wire, _ = self._wires[address]
         host, _, port = wire.rpartition(":")
-        connection = ClientConnection(address, self._hello(address), self._ended)
+        connection = ClientConnection(address, self._hello(address), partial(_forget, self._connections))
         try:
             async with asyncio.timeout(_DIAL_S):
                 await asyncio.get_running_loop().create_connection(
@@ -187,10 +191,6 @@ class WireLink:
             # A cancelled dial may have connected. Its orderly TLS shutdown could outlast the event loop.
             if hasattr(connection, "transport") and self._connections.get(address) is not connection:
                 connection.transport.abort()
-
-    def _ended(self, connection: ClientConnection) -> None:
-        if self._connections.get(connection.address) is connection:
-            del self._connections[connection.address]
 
     # Streams.
 
@@ -291,6 +291,17 @@ class LateStream(ProduceStream):
         if self._choosing.cancelled():
             raise lost(self._address, "the stream was cancelled")
         return self._choosing.result()
+
+
+def _forget(connections: dict[str, ClientConnection], ended: ClientConnection) -> None:
+    if connections.get(ended.address) is ended:
+        del connections[ended.address]
+
+
+def _abort_all(connections: dict[str, ClientConnection], generation: int) -> None:
+    if generation == forking.generation():  # else they belong to the parent process
+        for connection in list(connections.values()):
+            connection.abort_threadsafe()
 
 
 def _context(tls: Tls) -> ssl.SSLContext:
