@@ -61,7 +61,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} does not hear the leader'
-          description: 'The other nodes have a leader. Clients of {{ $labels.instance }} read old records, and cannot write there.'
+          description: 'The other nodes have a leader. {{ $labels.instance }} serves neither writes nor current reads.'
           runbook: 'docs/runbooks.md#quorumlognodecutoff'
       - alert: QuorumlogNodeNotVoting
         expr: 'quorumlog_is_voter == 0'
@@ -135,13 +135,13 @@ groups:
           description: '{{ $labels.peer }} lacks {{ $value | humanize }} entries that the leader has. The loss of another node may stop writes.'
           runbook: 'docs/runbooks.md#quorumlogreplicationlag'
       - alert: QuorumlogNodeBehind
-        expr: 'quorumlog_known_commit_index - quorumlog_applied_index > 1000'
+        expr: 'quorumlog_is_stale == 1 and on (cluster) min by (cluster) (quorumlog_is_stale) == 0'
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.instance }} shows old records'
-          description: '{{ $value | humanize }} committed entries are not applied there yet.'
+          summary: '{{ $labels.instance }} is not fit to serve reads'
+          description: It lags behind the leader or cannot reach it. Clients read from the other nodes.
           runbook: 'docs/runbooks.md#quorumlognodebehind'
       - alert: QuorumlogVersionsDiffer
         expr: 'count by (cluster) (count by (cluster, version) (quorumlog_build_info)) > 1'

@@ -111,8 +111,8 @@ tests:
   - name: QuorumlogNodeBehind
     interval: 1m
     input_series:
-      - {series: 'quorumlog_known_commit_index{cluster="orders", instance="n1"}', values: '5000x30'}
-      - {series: 'quorumlog_applied_index{cluster="orders", instance="n1"}', values: '5000x4 100x9 5000x9'}
+      - {series: 'quorumlog_is_stale{cluster="orders", instance="n1"}', values: '0x4 1x9 0x9'}
+      - {series: 'quorumlog_is_stale{cluster="orders", instance="n2"}', values: '0x30'}
     promql_expr_test:
       - {eval_time: 9m, expr: *firing}
       - {eval_time: 11m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogNodeBehind", cluster="orders", instance="n1"}', value: 1}]}

@@ -371,3 +371,19 @@ def test_the_leader_names_a_replica_in_the_clients_rack(tmp_path):
                 served = node.fetch(name, rack_id=rack, **WAITING)
                 assert (served.preferred_read_replica, values_of(served)) == (-1, [b"v"])
             assert near.call("Produce", 10, **production(name, batch(b"v"))).node_endpoints[0].rack == leader
+
+
+def test_a_stale_follower_returns_its_consumers_to_the_leader(tmp_path):
+    with RackedCluster(tmp_path, 3) as cluster:
+        name = cluster.topic()
+        leader, follower = roles(cluster)
+        cluster.wait_caught_up()
+        with Wire(cluster.kafka_address(leader)) as wire, Wire(cluster.kafka_address(follower)) as near:
+            cluster.fill_disk(follower)
+            wire.produce(name, batch(b"v"))
+            assert (
+                near.fetch(name, rack_id=follower, **WAITING).error_code == ErrorCode.not_leader_or_follower
+            )
+            eventually(lambda: values_of(wire.fetch(name, rack_id=follower)) == [b"v"])
+            cluster.repair_disk(follower)
+            eventually(lambda: wire.fetch(name, rack_id=follower).preferred_read_replica >= 0)

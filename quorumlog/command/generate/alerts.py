@@ -105,8 +105,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "quorumlog_has_leader == 0 and on (cluster) max by (cluster) (quorumlog_has_leader) == 1",
         "1m",
         "{{ $labels.instance }} does not hear the leader",
-        "The other nodes have a leader. Clients of {{ $labels.instance }} read old records, "
-        "and cannot write there.",
+        "The other nodes have a leader. {{ $labels.instance }} serves neither writes nor current reads.",
     ),
     Alert(
         "QuorumlogNodeNotVoting",
@@ -176,10 +175,10 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
     Alert(
         "QuorumlogNodeBehind",
         "warning",
-        "quorumlog_known_commit_index - quorumlog_applied_index > 1000",
+        "quorumlog_is_stale == 1 and on (cluster) min by (cluster) (quorumlog_is_stale) == 0",
         "5m",
-        "{{ $labels.instance }} shows old records",
-        "{{ $value | humanize }} committed entries are not applied there yet.",
+        "{{ $labels.instance }} is not fit to serve reads",
+        "It lags behind the leader or cannot reach it. Clients read from the other nodes.",
     ),
     Alert(
         "QuorumlogVersionsDiffer",
