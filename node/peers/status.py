@@ -81,7 +81,7 @@ class Statuses:
             feature_level=max(levels),  # it never falls, and this node may not have applied an upgrade yet
             forwards_to_members=True,
             login_addresses={client: login for client, login in logins.items() if client and login},
-            stale=self._fitness.is_stale,
+            stale=bool(self._fitness.why_unready),
             addresses=self._addresses(),
         )
 

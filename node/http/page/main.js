@@ -21,6 +21,7 @@ const VIEWS = [
 ];
 const NO_LEADER = "No leader is known: most likely no majority of the nodes can reach each other. " +
   "Writes wait for a leader; committed records can still be read.";
+const STALE = "This node is stale, so the topics, records and groups on this page may be outdated. Open another node's page.";
 
 const byId = (id) => document.getElementById(id);
 let view, denial, timer, cluster, turn = 0;
@@ -36,7 +37,7 @@ async function refreshFrame() {
   cluster = status.cluster;
   showHealth(...verdict(status));
   update(byId("cluster"), "/ " + cluster);
-  update(byId("notes"), !leaderOf(status) && NO_LEADER);
+  update(byId("notes"), leaderOf(status) ? status.stale && STALE : NO_LEADER);
   update(byId("about"), `Read-only · node ${viewer.node_id}`, viewer.client && ` · viewing as ${viewer.client}`,
     ` · updated ${clock(Date.now())} · times in ${Intl.DateTimeFormat().resolvedOptions().timeZone}`);
   view.showStatus?.(status);
