@@ -333,10 +333,12 @@ class OpenProducer(_message.Message):
     def __init__(self, producer_id: _Optional[int] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., granted: bool = ..., opener: _Optional[int] = ..., again: bool = ..., kafka: bool = ...) -> None: ...
 
 class SetFeatureLevel(_message.Message):
-    __slots__ = ("level",)
+    __slots__ = ("level", "birth_id")
     LEVEL_FIELD_NUMBER: _ClassVar[int]
+    BIRTH_ID_FIELD_NUMBER: _ClassVar[int]
     level: int
-    def __init__(self, level: _Optional[int] = ...) -> None: ...
+    birth_id: bytes
+    def __init__(self, level: _Optional[int] = ..., birth_id: _Optional[bytes] = ...) -> None: ...
 
 class Guard(_message.Message):
     __slots__ = ("end", "topic_id", "unchanged")

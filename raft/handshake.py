@@ -106,8 +106,8 @@ class Handshake:
     def _is_unproved_voter(self, peer_id: str, identity: PeerIdentity) -> bool:
         """May this leader's learner be a voter by its own log, with no birth ids to compare?
 
-        A cluster that the first release founded may never have one. An older release does not say whether it
-        is a voter, and sends a birth id only after it has applied its log.
+        A cluster that the first release founded may have none below feature level 4. An older release does
+        not say whether it is a voter, and sends a birth id only after it has applied its log.
         """
         site = self._site
         if not (site.engine.leads and site.members.is_learner(peer_id)):

@@ -9,6 +9,7 @@ others have. So the level rises by an entry of its own, and only after every mem
               last compaction, and where they ended when they were restored; encryptions are counted;
               rewinds of the log's time, and steps of the cluster's clock; Kafka's batches, producers, groups
               and topic configs
+    level 4   the entry that raises the level carries the cluster's id, which the first release did not store
 
 What a level brings is in one release at least; a new field of a known operation is a level, too.
 """
@@ -26,8 +27,9 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import UnknownEntry as UnknownEntry
 from quorumlog.proto.reason import Reason
 
-NEWEST_LEVEL: Final = 3
+NEWEST_LEVEL: Final = 4
 KAFKA_LEVEL: Final = 3
+BIRTH_ID_LEVEL: Final = 4
 
 
 class FeatureLevel(Part):
@@ -36,6 +38,7 @@ class FeatureLevel(Part):
     def __init__(self, _parts: Parts) -> None:
         self.level = 0  # 0: the log has no command yet; the first one decides
         self.newest = NEWEST_LEVEL  # that this node knows
+        self.on_birth_id: Callable[[bytes], None] = lambda birth_id: None
 
     def begin(self, level: int) -> None:
         """Take in the level of an entry with commands: the log's is that of the first."""
@@ -64,4 +67,6 @@ class FeatureLevel(Part):
     def _apply(self, setting: entry_pb2.SetFeatureLevel, _finding: None, context: Context) -> LevelSet:
         self.check_known(setting.level, f"entry {context.raft_index}")
         self.level = setting.level
+        if setting.birth_id and setting.level >= BIRTH_ID_LEVEL:
+            self.on_birth_id(setting.birth_id)
         return LevelSet(setting.level)

@@ -71,7 +71,7 @@ class Services:
             ),
             SegmentChecksums(raft_group),
             StateExport(raft_group),
-            UpgradeService(raft_group, router),
+            UpgradeService(raft_group, router, statuses),
             DelayService(raft_group, router),
             DiagnosisService(config.data),
             AccessService(raft_group, router),

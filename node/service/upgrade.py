@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
+
+from quorumlog.node.machine.feature_level import BIRTH_ID_LEVEL
 from quorumlog.node.machine.result import LevelSet
 from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
+from quorumlog.node.service.cluster import StatusSource
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.birth_id import birth_id_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
+from quorumlog.storage.format import KIND_MEMBERSHIP
 
 
 class UpgradeService:
     """See the module."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter, statuses: StatusSource) -> None:
         self._raft_group = raft_group
         self._router = router
+        self._statuses = statuses
 
     @handles(Method.UPGRADE)
     async def upgrade(self, raw: bytes, call: Call) -> bytes:
@@ -29,15 +36,48 @@ class UpgradeService:
             await Leadership(self._raft_group.consensus).confirm(left_s / 2)
             before = self._raft_group.machine.feature_level
             level = request.level or self._common_level()
-            if level != before:
+            if level != before or (level >= BIRTH_ID_LEVEL and self._lacks_birth_id):
                 self._check_members(level)
-                level = await self._set(level, left_s / 2)
+                birth_id = await self._birth_id(left_s / 4) if level >= BIRTH_ID_LEVEL else b""
+                level = await self._set(level, birth_id, left_s / 2)
             return service_pb2.UpgradeResponse(feature_level=level, before=before).SerializeToString()
 
         return await self._router.submit(Method.UPGRADE, raw, call, apply, request.timeout_ms / 1000 or None)
 
-    async def _set(self, level: int, left_s: float) -> int:
-        setting = entry_pb2.SetFeatureLevel(level=level)
+    @property
+    def _lacks_birth_id(self) -> bool:
+        """Whether this node's state descends from a snapshot of the first release, which stored no id."""
+        machine = self._raft_group.machine
+        return bool(machine.membership) and not machine.birth_id
+
+    async def _birth_id(self, timeout_s: float) -> bytes:
+        """Return the id for all members to adopt.
+
+        A node that replays the log from its start derives an id, and then refuses peers that have another.
+        So a new id is chosen only if no member has one and none can derive one.
+        """
+        group = self._raft_group
+        if not self._lacks_birth_id:
+            return group.machine.birth_id
+        if group.log.first_index == 1:
+            first = await asyncio.get_running_loop().run_in_executor(group.executor, self._first_membership)
+            return birth_id_of(b"", first)
+        nodes = (await self._statuses.gather(timeout_s)).nodes
+        if known := max(node.cluster_id for node in nodes):
+            return known
+        if silent := ", ".join(node.node_id for node in nodes if not node.reachable):
+            raise Refusal(Reason.BUSY, f"cannot assign a cluster id: no status response from {silent}")
+        return group.machine.birth_id or birth_id_of(b"", group.machine.membership)
+
+    def _first_membership(self) -> bytes:
+        """Read the first membership entry, which closely follows the first election."""
+        index = 1
+        while (frame := self._raft_group.log.read(index)).kind != KIND_MEMBERSHIP:
+            index += 1
+        return bytes(frame.payload())
+
+    async def _set(self, level: int, birth_id: bytes, left_s: float) -> int:
+        setting = entry_pb2.SetFeatureLevel(level=level, birth_id=birth_id)
         operation = entry_pb2.Operation(set_feature_level=setting)
         _, result = await run_alone(self._raft_group, operation, left_s)
         assert isinstance(result, LevelSet), f"the result of an upgrade is not {result!r}"

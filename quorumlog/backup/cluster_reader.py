@@ -86,9 +86,12 @@ class ClusterReader:
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a state with all that was acknowledged before."""
-        await self._connection.cluster_id()
         cluster = await self._find_leader()
         state = entry_pb2.StateSnapshot.FromString(await self._read_state())
+        # A new cluster gets its id with its first membership. One of the first release may have none.
+        if not state.membership:
+            await self._connection.cluster_id()
+            state = entry_pb2.StateSnapshot.FromString(await self._read_state())
         self._token = Token.of(state.birth_id, {0: state.raft_index})
         self.overtaken = set()
         return cluster, state

@@ -22,6 +22,7 @@ from quorumlog.proto import entry_pb2
 
 LOOK_S: Final = 5.0  # between two looks for new partitions of the source
 _RECORDS_AT_ONCE: Final = 10_000
+_CLUSTER_ID_WAIT_MS: Final = 10_000  # a new cluster has its id moments after its first election
 # Not `max_record_bytes`: it may be lower than the size of older records. Only Kafka clients set `kafka_*`.
 _SETTINGS: Final = [
     name
@@ -79,8 +80,8 @@ class Copier:
     async def _prepare(self, topic: Topic) -> Ledger:
         """Create the copy if there is none, and load its positions."""
         name, count = self._plan.new_name, len(topic.partitions)
-        cluster_id = await connection_of(self._source).cluster_id()
-        if name == topic.name and cluster_id == await connection_of(self._target).cluster_id():
+        cluster_id = await _cluster_id(self._source, "source")
+        if name == topic.name and cluster_id == await _cluster_id(self._target, "target"):
             hint = "name the target cluster with --servers or --profile, or another topic with --as"
             raise CopyRefused("the source and the target are the same topic", hint=hint)
         await self._target.ensure_topic(name, count, config={key: getattr(topic, key) for key in _SETTINGS})
@@ -182,3 +183,10 @@ class Copier:
 
 def _shape(topic: Topic) -> tuple[int, int]:
     return topic.topic_id, len(topic.partitions)
+
+
+async def _cluster_id(client: AsyncClient, role: str) -> bytes:
+    if cluster_id := await connection_of(client).cluster_id(_CLUSTER_ID_WAIT_MS):
+        return cluster_id
+    hint = "check that it has a leader; if release 0.1.0 created it, run `quorumlog cluster upgrade` on it"
+    raise CopyRefused(f"the {role} cluster has no id", hint=hint)

@@ -346,7 +346,7 @@ async def test_an_upgrade_frees_a_redaction_that_an_undo_holds(tmp_path, monkeyp
             await log.redact("other", 0, 0)
             await until(lambda: "cluster upgrade" in alarms(log))
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
-        assert await log.upgrade() == 3
+        assert await log.upgrade() == feature_level.NEWEST_LEVEL
         await until(lambda: not is_on_disk(tmp_path, b"OTHER-SECRET"))
         await log.undo_compaction("orders")
         assert await values(log) == sent

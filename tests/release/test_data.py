@@ -79,10 +79,28 @@ def check(client: Client, release: Build) -> None:
     records.resume(client, "more")
 
 
+def check_backup(address: str, backups: Path) -> None:
+    CHECKOUT.python(*CLI, "backup", "create", str(backups), "-s", address)
+    with quorumlog.open(f"backup:{backups}") as log:
+        records.resume(log)
+
+
+def check_copy(client: Client, address: str) -> None:
+    CHECKOUT.python(*CLI, "copy", address, "records-lz4", "--as", "copied", "-s", address)
+    client.list_topics(consistency="linearizable")
+    original, copy = (
+        {(each.partition, each.offset): each.value for each in client.consumer(topic, end="latest")}
+        for topic in ("records-lz4", "copied")
+    )
+    assert copy == original
+
+
 @pytest.mark.integration
 @each_ending
 @each_release
-def test_the_directory_of_a_node_opens(commit: str, crash: bool, start_cluster: StartCluster) -> None:
+def test_the_directory_of_a_node_opens(
+    commit: str, crash: bool, start_cluster: StartCluster, tmp_path: Path
+) -> None:
     release = released_build(commit)
     cluster = filled_node(release, start_cluster)
     cluster.kill_all() if crash else cluster.stop()
@@ -92,6 +110,11 @@ def test_the_directory_of_a_node_opens(commit: str, crash: bool, start_cluster: 
     cluster.wait_for_leader()
     with Client(cluster.bootstrap_servers) as client:
         check(client, release)
+        if not crash:
+            check_backup(cluster["n1"].client_address, tmp_path / "backups")
+            assert client.upgrade() == CHECKOUT.level
+            check_backup(cluster["n1"].client_address, tmp_path / "backups")
+            check_copy(client, cluster["n1"].client_address)
     cluster.stop()
     CHECKOUT.python(*CLI, "verify", str(cluster["n1"].data))
 
