@@ -16,10 +16,10 @@ from quorumlog.client.grpc.link import GrpcLink
 from tests.sick_nodes.feed import Feed
 from tests.support.waiting import UNIT_S
 
-# A client has recovered after so many consecutive steps without a longer pause. It is less than an fsync on
-# the slow disk takes, so a client that merely crawls does not pass.
+# A client has recovered after so many consecutive steps without a longer pause. One fsync of the slow disk
+# and the interval between steps take longer, so a client that merely crawls does not pass.
 _STEADY_STEPS = 3
-_STEADY_PAUSE_S = 1.4 * UNIT_S
+_STEADY_PAUSE_S = 1.9 * UNIT_S
 
 
 @dataclass
@@ -100,9 +100,8 @@ class Probe:
         return self._steady_steps >= _STEADY_STEPS
 
     def expect_steps(self) -> None:
-        """Count only steps from now on towards `is_steady`. CLI commands are independent of each other."""
-        if self._variant.api != "cli":
-            self._steady_steps = 0
+        """Count only steps from now on towards `is_steady`."""
+        self._steady_steps = 0
 
     def check_fresh(self, read: str, feed: Feed, count: int, began_s: float) -> None:
         """Check a read that returned the first `count` writes of a feed."""

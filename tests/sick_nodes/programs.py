@@ -19,7 +19,7 @@ FEED = "feed"  # the topic whose values count up, all with one key
 KEY = b"count"
 OUTPUT = "output"
 MARKER = "marker-"  # the prefix of the topics and groups whose names count up
-INTERVAL_S = 0.4
+INTERVAL_S = 0.5
 
 Steps = AsyncGenerator[int | None, None]
 
@@ -57,8 +57,10 @@ async def table(probe: Probe, client: Any) -> Steps:
     began_s = time.monotonic()
     async with probe.opened(client.table(FEED)) as opened:
         probe.check_fresh("table load", probe.records, int(await probe.call(opened.get, KEY)) + 1, began_s)
+        last = None
         while True:
-            yield int(await probe.call(opened.get, KEY))
+            if (number := int(await probe.call(opened.get, KEY))) != last:
+                yield (last := number)
             await asyncio.sleep(INTERVAL_S / 2)
 
 
@@ -109,6 +111,7 @@ async def admin(probe: Probe, client: Any) -> Steps:
     while True:
         with suppress(OutcomeUnknown):  # documented for a write in flight when the leader changes
             await probe.call(client.commit_offsets, probe.name, {(FEED, 0): 0})
+            yield None
             await probe.call(client.members)
             yield None
         await asyncio.sleep(INTERVAL_S)

@@ -8,14 +8,16 @@ import os
 import re
 import time
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import aclosing, suppress
+from contextlib import AbstractContextManager, aclosing, suppress
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 from urllib.request import urlopen
 
 from quorumlog.client import AsyncClient, OutcomeUnknown
+from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from tests.sick_nodes.feed import Feed
 from tests.sick_nodes.probe import Probe, Result, Variant
 from tests.sick_nodes.programs import FEED, INTERVAL_S, KEY, MARKER, OUTPUT, PROGRAMS, STREAMING, Steps
@@ -23,6 +25,7 @@ from tests.support.waiting import UNIT_S
 
 LOAD_BYTES_PER_S = 250_000
 _OBSERVE_S = 10.0  # at least: longer than the timeouts of peer connections, attempts and reconnecting members
+_NEW_AT_ONCE = 6
 _START_S = 60 * UNIT_S
 
 
@@ -62,6 +65,7 @@ class Workload:
         self._records, self._names = Feed(), Feed()
         self._tasks: dict[Probe, asyncio.Task[None]] = {}
         self._feeder = self._probe("feed", Variant("old", "all", "async", "fast"))
+        self._ending: set[Probe] = set()  # these stop as soon as they make steady progress
         self._feeding: list[asyncio.Task[None]] = []
 
     async def start(self) -> list[Result]:
@@ -85,20 +89,31 @@ class Workload:
         feeds = (self._records, self._names)
         if not await _until(lambda: all(feed.exposes(fault_s) for feed in feeds), pause_s_max + _OBSERVE_S):
             self._feeder.fail("stalled", "no write was acknowledged after the fault")
-        for probe in self._probes("new"):
-            self._follow(probe, self._steps(probe))
-            await asyncio.sleep(0.05)  # all at once would measure the processor
-        await asyncio.sleep(fault_s + _OBSERVE_S - time.monotonic())
+        await asyncio.gather(self._end_old(fault_s + _OBSERVE_S), self._start_new())
         await self._settle(2 * pause_s_max)
         for probe in self._tasks:
             if probe.result.pause_s > pause_s_max:
                 probe.fail("paused", f"{probe.result.pause_s:.1f} s, limit {pause_s_max:g} s")
         return [probe.result for probe in (self._feeder, *self._tasks)]
 
+    async def _end_old(self, at_s: float) -> None:
+        old = list(self._tasks)
+        await asyncio.sleep(at_s - time.monotonic())
+        for probe in old:
+            probe.expect_steps()
+        self._ending.update(old)
+
+    async def _start_new(self) -> None:
+        """Start a few at a time: all at once would measure the processor. Stuck ones only slow the others."""
+        started: list[asyncio.Task[None]] = []
+        for probe in self._probes("new"):
+            self._follow(probe, self._steps(probe))
+            self._ending.add(probe)
+            started.append(self._tasks[probe])
+            await _until(lambda: sum(not task.done() for task in started) < _NEW_AT_ONCE, 1.0)
+
     async def _settle(self, timeout_s: float) -> None:
         waiting = set(self._tasks)
-        for probe in waiting:
-            probe.expect_steps()
 
         def have_recovered() -> bool:
             waiting.difference_update(
@@ -159,7 +174,8 @@ class Workload:
             while True:
                 before = await asyncio.to_thread(self._streams)
                 steps = self._steps(probe)
-                await anext(steps)
+                with _preferring_first_address():
+                    await anext(steps)
                 if await asyncio.to_thread(self._streams) > before:
                     return steps
                 await steps.aclose()
@@ -173,8 +189,22 @@ class Workload:
         async def follow() -> None:
             async for number in steps:
                 probe.advance(number)
+                if probe.is_steady and probe in self._ending:
+                    break
+            await steps.aclose()  # a client that has passed leaves the processor to the others
 
         self._tasks[probe] = asyncio.create_task(_reporting(probe, follow()))
+
+
+def _preferring_first_address() -> AbstractContextManager[object]:
+    """Fix the random draw by which new readers choose a node."""
+    initialize = ReplicaChoice.__init__
+
+    def fixed(choice: ReplicaChoice, *arguments: Any) -> None:
+        initialize(choice, *arguments)
+        choice._spread = 0
+
+    return patch.object(ReplicaChoice, "__init__", fixed)
 
 
 async def _reporting(probe: Probe, work: Coroutine[Any, Any, None]) -> None:
