@@ -316,6 +316,7 @@ async def test_a_record_whose_results_are_refused_becomes_a_dead_letter(log):
 async def test_a_partition_that_was_added_meanwhile_makes_no_dead_letter(log):
     await log._connection.topics.partitions("out")
     await log.add_partitions("out", 2)
+    await log._connection.topics.partitions("out")
     log._connection.topics._partitions["out"] = 1  # as if another client had added it
     await log.process(
         "in",
