@@ -103,6 +103,21 @@ def troubles(seen: Evidence) -> list[Check]:
     return [check for check in examine(seen) if check.outcome != "ok"]
 
 
+def test_a_stale_node_is_reported_unless_there_is_no_leader() -> None:
+    (check,) = troubles(with_n2(stale="it lags"))
+    assert (check.subject, check.outcome) == ("n2", "warning")
+    assert "it lags" not in str(troubles(evidence(replace(NODES[1], stale="it lags"), leader_id="")))
+
+
+def test_an_external_address_counts_only_if_its_own_node_answers() -> None:
+    published = replace(NODES[1], external_address="localhost:9660")
+    seen = with_node(published)
+    rest = (probe(NODES[0]), probe(NODES[2]), Probe("n2:9650", False, "unknown name"))
+    own, other = (replace(probe(each), address="localhost:9660") for each in (published, NODES[0]))
+    assert troubles(replace(seen, probes=(*rest, own))) == []
+    assert "check localhost:9660" in str(troubles(replace(seen, probes=(*rest, other))))
+
+
 def test_a_full_disk_names_the_topics_that_hold_most() -> None:
     seen = replace(with_n2(disk_free_bytes=0), largest=(("clicks", 3 * GIB), ("orders", 2_000)))
     assert any("most are in clicks (3.0 GiB), orders (2.0 KiB)" in check.advice for check in troubles(seen))

@@ -262,8 +262,16 @@ def _node(evidence: Evidence, status: ClusterStatus, node: NodeStatus) -> Iterat
         yield _certificate("certificate", name, left_s)
 
 
+def _answers_externally(evidence: Evidence, node: NodeStatus) -> bool:
+    answers = (probe.node for probe in evidence.probes if probe.address == node.external_address)
+    return any(each is not None and each.node_id == node.node_id for each in answers)
+
+
 def _address(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
     """Check that clients here can use the advertised address, unless _servers() has checked it."""
+    if _answers_externally(evidence, node):
+        yield Check("address", node.node_id, "ok", f"{node.external_address} answers")
+        return
     probe = next((each for each in evidence.probes if each.address == node.client_address), None)
     if not node.client_address:
         yield Check("address", node.node_id, "unknown", "no node reports the address that it advertises")
@@ -273,6 +281,10 @@ def _address(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
     if probe.node is None and node.reachable:
         found = f"advertises {probe.address}, which this machine cannot use: {probe.error}"
         advice = "set client.advertised to an address that clients can reach; other nodes forward until then"
+        if node.external_address:
+            advice = (
+                f"clients outside the cluster's network use client.external: check {node.external_address}"
+            )
         yield Check("address", node.node_id, "warning", found, advice)
     elif probe.node is not None and probe.node.node_id != node.node_id:
         found = f"advertises {probe.address}, which is the address of {probe.node.node_id}"
@@ -322,6 +334,9 @@ def _state(status: ClusterStatus, node: NodeStatus) -> Iterator[Check]:
     elif node.not_voting:
         advice = "in a new cluster, start all nodes; otherwise add it: quorumlog cluster add --help"
         yield Check("state", name, "failed", f"does not vote: {node.not_voting}", advice)
+    elif node.stale and status.leader_id:  # a missing leader has its own check
+        advice = "clients read from other nodes; check its disk and its link to the leader"
+        yield Check("state", name, "warning", f"stale: {node.stale}", advice)
     elif not node.alarms:
         yield Check("state", name, "ok", f"{node.role}, up for {lasting(node.uptime_ms)}")
 
@@ -460,13 +475,18 @@ def _http(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
 def _encryption(evidence: Evidence) -> Iterator[Check]:
     if evidence.speaks_tls:
         yield Check("encryption", "", "ok", "mutual TLS")
-    elif all(_is_loopback(node.client_address) for node in evidence.nodes):
+    elif all(_is_local(evidence, node) for node in evidence.nodes):
         yield Check("encryption", "", "ok", "none; all nodes are on this machine")
     else:
         found = "none: anyone who can reach the ports can read and write all records"
         yield Check(
             "encryption", "", "warning", found, "turn on TLS: quorumlog certs --help; docs/security.md"
         )
+
+
+def _is_local(evidence: Evidence, node: NodeStatus) -> bool:
+    is_published = _answers_externally(evidence, node) or not node.reachable
+    return _is_loopback(node.client_address) or (is_published and _is_loopback(node.external_address))
 
 
 def _is_loopback(address: str) -> bool:

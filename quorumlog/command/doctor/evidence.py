@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from importlib import metadata
 
 from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, cluster_status, node_status
@@ -35,7 +35,9 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         given = await _probe_all(link, addresses, given=True)
         status = await _status(link, given)
         nodes = status.nodes if status is not None else ()
-        advertised = {node.client_address for node in nodes if node.client_address} - set(addresses)
+        external = await _probe_external(link, nodes, addresses)
+        found = {probe.node.node_id for probe in external if probe.node is not None}
+        advertised = {node.client_address for node in nodes if node.node_id not in found} - {"", *addresses}
         others = await _probe_all(link, sorted(advertised), given=False)
         served = [node for node in nodes if node.http_address]
         answers = await asyncio.gather(*(asyncio.to_thread(_ready, node, tls) for node in served))
@@ -45,7 +47,7 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
     return Evidence(
         time_ms=time.time_ns() // 1_000_000,
         version=metadata.version("quorumlog"),
-        probes=(*given, *others),
+        probes=(*given, *external, *others),
         status=status,
         http=tuple(answers),
         speaks_tls=tls is not None,
@@ -65,6 +67,15 @@ async def _largest(addresses: list[str], tls: Tls | None) -> tuple[tuple[str, in
     except QuorumlogError:
         return ()
     return tuple(sorted(sizes.items(), key=lambda each: -each[1])[:_LARGEST])
+
+
+async def _probe_external(link: Link, nodes: Sequence[NodeStatus], given: list[str]) -> list[Probe]:
+    """Return the probes of the external addresses that lead to their own nodes from this machine."""
+    if any(node.client_address in given for node in nodes):
+        return []  # inside the cluster's network
+    owners = {node.external_address: node.node_id for node in nodes if node.external_address}
+    probes = await _probe_all(link, owners, given=False)
+    return [each for each in probes if each.node is not None and each.node.node_id == owners[each.address]]
 
 
 async def _probe_all(link: Link, addresses: Iterable[str], *, given: bool) -> list[Probe]:
