@@ -1,11 +1,9 @@
 # Three nodes on one machine, each with a volume, and ports on loopback for clients, Kafka clients and HTTP.
 #
-#   docker compose -p quorumlog -f deploy/compose.yaml up --build --detach --wait        (or docker-compose 1.29)
-#   quorumlog cluster status --bootstrap-servers localhost:9650
-#   docker compose -p quorumlog -f deploy/compose.yaml down [--volumes]
+# `docker compose up` in the repository's root starts them: see docs/how-to/compose.md. Do not add a `name` here: volumes
+# are named after the project, and existing clusters run as both `deploy` and `quorumlog`.
 #
-# Nodes advertise their names in this network (n1:9650). A client outside cannot resolve them: it stays at the published
-# port, and that node forwards its writes to the leader.
+# Each node advertises its name in this network (n1:9650), and its published port to clients on the host.
 # Kafka clients connect to localhost:9092 from the host, and to n1:9092 from a container in this network. A node has
 # a listener for each, because a Kafka client connects to the addresses that the brokers advertise.
 # Status pages, probes and metrics are at http://localhost:9652, 9662 and 9672. They show records, so the ports are open
@@ -14,11 +12,6 @@
 
 x-node: &node
   image: ${QUORUMLOG_IMAGE:-quorumlog:latest}
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
-    args:
-      BASE: ${QUORUMLOG_BASE:-python:3.12-slim}
   restart: unless-stopped
   # To stop, a node hands over leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.
@@ -45,10 +38,17 @@ x-environment: &environment
 services:
   n1:
     <<: *node
+    # Only n1 builds or pulls the image, which all nodes share: concurrent builds of one tag conflict.
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
+      args:
+        BASE: ${QUORUMLOG_BASE:-python:3.12-slim}
     environment:
       <<: *environment
       QUORUMLOG_NODE_ID: n1
       QUORUMLOG_CLIENT__ADVERTISED: n1:9650
+      QUORUMLOG_CLIENT__EXTERNAL: localhost:${QUORUMLOG_PORT_N1:-9650}
       QUORUMLOG_HTTP__ADVERTISED: localhost:${QUORUMLOG_HTTP_PORT_N1:-9652}
       QUORUMLOG_KAFKA__ADVERTISED: n1:9092,localhost:${QUORUMLOG_KAFKA_PORT_N1:-9092}
     volumes: ["n1:/var/lib/quorumlog"]
@@ -59,10 +59,12 @@ services:
 
   n2:
     <<: *node
+    pull_policy: never
     environment:
       <<: *environment
       QUORUMLOG_NODE_ID: n2
       QUORUMLOG_CLIENT__ADVERTISED: n2:9650
+      QUORUMLOG_CLIENT__EXTERNAL: localhost:${QUORUMLOG_PORT_N2:-9660}
       QUORUMLOG_HTTP__ADVERTISED: localhost:${QUORUMLOG_HTTP_PORT_N2:-9662}
       QUORUMLOG_KAFKA__ADVERTISED: n2:9092,localhost:${QUORUMLOG_KAFKA_PORT_N2:-9093}
     volumes: ["n2:/var/lib/quorumlog"]
@@ -73,10 +75,12 @@ services:
 
   n3:
     <<: *node
+    pull_policy: never
     environment:
       <<: *environment
       QUORUMLOG_NODE_ID: n3
       QUORUMLOG_CLIENT__ADVERTISED: n3:9650
+      QUORUMLOG_CLIENT__EXTERNAL: localhost:${QUORUMLOG_PORT_N3:-9670}
       QUORUMLOG_HTTP__ADVERTISED: localhost:${QUORUMLOG_HTTP_PORT_N3:-9672}
       QUORUMLOG_KAFKA__ADVERTISED: n3:9092,localhost:${QUORUMLOG_KAFKA_PORT_N3:-9094}
     volumes: ["n3:/var/lib/quorumlog"]

@@ -67,7 +67,6 @@ def test_up_ends_with_healthy_nodes_and_down_leaves_nothing(
 def test_a_client_that_knows_one_published_port_writes_and_reads(nodes: ComposeCluster) -> None:
     leader = nodes.wait_for_leader()
     follower = next(name for name in NODES if name != leader)
-    # The leader's advertised name means nothing out here: this client must stay with the port that it knows.
     with Client(nodes.addresses[follower]) as client:
         client.create_topic("one-port")
         with client.producer() as producer:
@@ -76,6 +75,37 @@ def test_a_client_that_knows_one_published_port_writes_and_reads(nodes: ComposeC
     for name in NODES:
         values = nodes.replica(name).values("one-port", at_least_index=raft_index_of(sent[-1].token))
         assert values == [b"value-%d" % number for number in range(20)]
+
+
+def cli(address: str, *words: str) -> str:
+    command = [str(Path(sys.executable).with_name("quorumlog")), *words, "-s", address]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_doctor_is_clean_on_the_host(nodes: ComposeCluster) -> None:
+    checks = [line.split() for line in cli(nodes.addresses["n1"], "doctor").splitlines()]
+    assert [each[2] for each in checks if each[:2] == ["ok", "address"]] == list(NODES)
+    problems = {each[1] for each in checks if each and each[0] in ("warning", "unknown", "failed")}
+    assert problems <= {"disk", "fsync", "clock", "round"}, checks  # these describe the test machine
+
+
+@pytest.mark.parametrize("host", ["localhost", "127.0.0.1"])
+def test_a_client_on_the_host_survives_the_loss_of_its_only_address(nodes: ComposeCluster, host: str) -> None:
+    address, topic = nodes.addresses["n1"].replace("127.0.0.1", host), f"from-{host}"
+    cli(address, "cluster", "transfer", "n1")
+    cli(address, "topic", "create", topic)
+    with Client(address) as client, client.producer() as producer, client.consumer(topic) as consumer:
+        nodes.wait_until_applied(raft_index_of(producer.send(topic, b"before").token))
+        assert consumer.getone().value == b"before"
+        assert cli(address, "consume", topic, "--from", "n2", "--exit") == "before\n"
+        nodes.container("n1").kill()
+        try:
+            producer.send(topic, b"after")
+            assert consumer.getone().value == b"after"
+        finally:
+            nodes.container("n1").start()
 
 
 def test_kafka_clients_work_from_the_host_and_from_a_container(nodes: ComposeCluster) -> None:
@@ -170,13 +200,7 @@ def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: Compos
 def test_commands_reach_every_node_through_a_follower(nodes: ComposeCluster, tmp_path: Path) -> None:
     leader = nodes.wait_for_leader()
     address = next(nodes.addresses[name] for name in NODES if name != leader)
-
-    def run(*words: str) -> str:
-        command = [str(Path(sys.executable).with_name("quorumlog")), *words, "-s", address]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
-
+    run = partial(cli, address)
     with Client(address) as client:
         for name in NODES:
             assert {each.key: each.value for each in client.settings(name)}["node_id"] == name

@@ -94,14 +94,14 @@ class ComposeCluster:
         chosen = free_ports(2 * len(NODES))
         ports = dict(zip(NODES, chosen[: len(NODES)], strict=True))
         http_ports = dict(zip(NODES, chosen[len(NODES) :], strict=True))
-        self._variables = {f"QUORUMLOG_PORT_{node_id.upper()}": str(port) for node_id, port in ports.items()}
+        self.variables = {f"QUORUMLOG_PORT_{node_id.upper()}": str(port) for node_id, port in ports.items()}
         for node_id, port in http_ports.items():
-            self._variables[f"QUORUMLOG_HTTP_PORT_{node_id.upper()}"] = str(port)
+            self.variables[f"QUORUMLOG_HTTP_PORT_{node_id.upper()}"] = str(port)
         kafka_ports = dict(zip(NODES, free_ports(len(NODES)), strict=True))
         for node_id, port in kafka_ports.items():
-            self._variables[f"QUORUMLOG_KAFKA_PORT_{node_id.upper()}"] = str(port)
-        self._variables["QUORUMLOG_IMAGE"] = image
-        self._variables.update(variables or {})
+            self.variables[f"QUORUMLOG_KAFKA_PORT_{node_id.upper()}"] = str(port)
+        self.variables["QUORUMLOG_IMAGE"] = image
+        self.variables.update(variables or {})
         for file in overrides:
             self._command += ["-f", str(file)]
         self.addresses = {node_id: f"127.0.0.1:{port}" for node_id, port in ports.items()}
@@ -125,11 +125,11 @@ class ComposeCluster:
 
     def launch(self) -> None:
         """The same without waiting."""
-        _run([*self._command, "up", "--detach", "--no-build"], self._variables)
+        _run([*self._command, "up", "--detach", "--no-build"], self.variables)
 
     def down(self) -> None:
         """Remove containers, network and volumes."""
-        _run([*self._command, "down", "--volumes", "--remove-orphans"], self._variables)
+        _run([*self._command, "down", "--volumes", "--remove-orphans"], self.variables)
 
     def container(self, node_id: str) -> Container:
         """The container of one node, running or not."""

@@ -1,0 +1,134 @@
+"""The compose commands that users type: those of the README, and those of earlier releases."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import docker
+import pytest
+import yaml
+
+from tests.conftest import REQUIRE_DOCKER
+from tests.support.compose import DEPLOY, NODES, ComposeCluster, ensure_base
+
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
+
+TOP = DEPLOY.parent
+
+
+def run(command: list[str], directory: Path, **variables: str) -> str:
+    done = subprocess.run(
+        command,
+        cwd=directory,
+        env=os.environ | variables,
+        input="",
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.fixture(scope="module")
+def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The tracked files, in a directory with the name that `git clone` gives it."""
+    clone = tmp_path_factory.mktemp("clone") / "quorumlog"
+    for name in run(["git", "ls-files"], TOP).splitlines():
+        (clone / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(TOP / name, clone / name, follow_symlinks=False)
+    return clone
+
+
+@pytest.fixture(scope="module")
+def compose_v2(compose: list[str]) -> list[str]:
+    if run([*compose, "version", "--short"], TOP).startswith("1."):
+        (pytest.fail if os.environ.get(REQUIRE_DOCKER) == "1" else pytest.skip)("needs Compose 2 or newer")
+    return compose
+
+
+@pytest.fixture
+def base_with_pip(docker_engine: docker.DockerClient, clone: Path, tmp_path: Path) -> Iterator[str]:
+    """A substitute for python:3.12-slim and the package index: an image whose pip has all wheels."""
+    if sys.version_info[:2] != (3, 11):
+        pytest.skip("the wheels must match the base image's Python 3.11")
+    source = shutil.copytree(clone, tmp_path / "source", symlinks=True)  # pip leaves files in it
+    wanted = [f"{source}[server,cli,kafka,otel,s3]", "pip", "setuptools"]
+    run([sys.executable, "-m", "pip", "wheel", "--wheel-dir", "wheels", *wanted], tmp_path)
+    (pip,) = tmp_path.glob("wheels/pip-*.whl")
+    (tmp_path / "Dockerfile").write_text(
+        f"FROM {ensure_base()}\nCOPY wheels /wheels\nENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels\n"
+        f"RUN python3 /wheels/{pip.name}/pip install --break-system-packages pip\n"
+    )
+    tag = f"quorumlog-test:base-{os.getpid()}"
+    run(["docker", "build", "--force-rm", "--tag", tag, "."], tmp_path)
+    yield tag
+    docker_engine.images.prune({"label": "quorumlog.stage=build"})
+    docker_engine.images.remove(tag)
+
+
+def check_readme(project: ComposeCluster, compose: list[str], clone: Path) -> None:
+    """Run the lines unchanged. Only variables differ: the project's name, its ports and its image."""
+    (lines,) = re.findall(r"```sh\n(docker compose up.*?)```", (clone / "README.md").read_text(), re.DOTALL)
+    script = f'docker() {{ shift; command {shlex.join(compose)} "$@"; }}\n{lines}'
+    printed = run(["bash", "-ec", script], clone, COMPOSE_PROJECT_NAME=project.project, **project.variables)
+    assert printed.splitlines()[-1] == "espresso"
+    assert [project.health(name) for name in NODES] == ["", "healthy", "healthy"]
+    assert project.wait_for_leader(["n2", "n3"]) == "n2"
+
+
+def test_the_readme_fails_over(
+    docker_engine: docker.DockerClient, compose_v2: list[str], image: str, clone: Path
+) -> None:
+    with ComposeCluster(docker_engine, compose_v2, image) as project:
+        check_readme(project, compose_v2, clone)
+
+
+@pytest.mark.slow
+def test_the_readme_builds_a_missing_image(
+    docker_engine: docker.DockerClient, compose_v2: list[str], base_with_pip: str, clone: Path
+) -> None:
+    tag, variables = f"{base_with_pip}-built", {"QUORUMLOG_BASE": base_with_pip}
+    try:
+        with ComposeCluster(docker_engine, compose_v2, tag, variables=variables) as project:
+            check_readme(project, compose_v2, clone)
+    finally:
+        if docker_engine.images.list(tag):
+            docker_engine.images.remove(tag)
+
+
+@pytest.mark.parametrize(
+    ("options", "project"),
+    [
+        ("", "quorumlog"),
+        ("-p quorumlog -f deploy/compose.yaml", "quorumlog"),
+        ("-f deploy/compose.yaml", "deploy"),
+    ],
+)
+def test_commands_keep_their_volumes(compose_v2: list[str], clone: Path, options: str, project: str) -> None:
+    config = json.loads(run([*compose_v2, *options.split(), "config", "--format", "json"], clone))
+    for name in NODES:
+        (mount,) = config["services"][name]["volumes"]
+        assert config["volumes"][mount["source"]]["name"] == f"{project}_{name}"
+
+
+def test_both_files_define_the_same_cluster_with_one_build(compose: list[str], clone: Path) -> None:
+    for command in (
+        (compose, ["docker-compose"]) if shutil.which("docker-compose") else (compose,)
+    ):  # 1.29 in CI
+        root, deploy = (
+            yaml.safe_load(run([*command, "-f", file, "config"], clone))["services"]
+            for file in ("compose.yaml", "deploy/compose.yaml")
+        )
+        for service in (*root.values(), *deploy.values()):
+            service.pop("pull_policy", None)
+        assert root == deploy
+        assert [name for name in root if "build" in root[name]] == ["n1"]
