@@ -16,7 +16,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
-from quorumlog.client.connection import connection, targets
+from quorumlog.client.connection import connection, stale_reads, targets, topics
 from quorumlog.client.consumer.fetching import reader, replica_choice
 from quorumlog.client.consumer.group import membership, stream
 from quorumlog.client.producer import producer as producer_module
@@ -212,7 +212,7 @@ def install() -> None:
     engine_module.install_time(monotonic, randomness)
     in_groups = reader, replica_choice, membership, stream, queue_jobs, job_sender
     producing = producer_module, sender
-    for module in (connection, targets, outbox, transaction, *in_groups, *producing):
+    for module in (connection, stale_reads, targets, topics, outbox, transaction, *in_groups, *producing):
         module.time = clocks  # type: ignore[attr-defined]
     connection.random = queue_keeper.random = randomness  # type: ignore[assignment]
     vars(Deadline)["after"].__func__.__defaults__ = (monotonic,)

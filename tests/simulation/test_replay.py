@@ -51,7 +51,7 @@ def test_a_run_does_not_depend_on_those_before_it_nor_on_being_traced() -> None:
 
 @pytest.mark.integration
 def test_a_trace_can_be_read(capsys: pytest.CaptureFixture[str]) -> None:
-    trace(SEED, nodes=3, seconds=5.0, mix="power")
+    trace(SEED, nodes=3, seconds=10.0, mix="power")
     lines = capsys.readouterr().out.splitlines()
     assert any("loses power" in line for line in lines)
     assert any("append_entries" in line for line in lines)

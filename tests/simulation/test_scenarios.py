@@ -139,7 +139,7 @@ def _wakes_up(consistency: str, moment_s: float) -> bool:
     token = play.cluster.history.last_index
     play.cluster.network.lag[old.name] = (0.02, 0.02)  # answers to its heartbeats are on their way
     play.cluster.run(0.3 + moment_s)
-    old.pause(4.0)  # its producer needs some of it to find the next one
+    old.pause(8.0)  # its producer needs some of it to find the next one
     play.cluster.run(0.3)
     play.cluster.isolate(old.name)
     play.cluster.run_until(lambda: play.cluster.leader not in (None, old), 5.0)

@@ -70,7 +70,7 @@ class StaleReads:
         log.warning("reads may be stale: %s. See `quorumlog cluster status`", cause)
 
     def opened(self, request: Any, stream: ResponseStream) -> None:
-        """Remember a stream that has to reconnect as soon as there is a current node."""
+        """Remember a stream that has to reconnect when the watch ends."""
         if self._is_allowed and type(request) in READS:
             self._streams[stream] = None
 
@@ -89,7 +89,7 @@ class StaleReads:
         try:
             await asyncio.sleep(_POLL_S)
             while not await self._has_current_node():
-                if not self._streams and time.monotonic() > self._read_s + _IDLE_S:
+                if time.monotonic() > self._read_s + _IDLE_S:
                     return
                 self._is_allowed = True
                 await asyncio.sleep(_POLL_S)
@@ -98,6 +98,6 @@ class StaleReads:
                 self._warned_s = -math.inf
         finally:
             self._is_allowed = False
-        for stream in list(self._streams):
-            stream.cancel()
-        self._streams.clear()
+            for stream in list(self._streams):
+                stream.cancel()
+            self._streams.clear()

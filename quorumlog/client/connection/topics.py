@@ -119,7 +119,7 @@ class Topics:
             # Topics in use are refreshed together, so that a producer sees related changes at the same time.
             due_s = time.monotonic() - REFRESH_S / 2
             others = [each for each in self._used.copy() if self._checked_s.get(each, math.inf) <= due_s]
-            for each in (topic, *others):
+            for each in (topic, *sorted(others)):
                 self._start_refresh(each, Deadline.after(min(WAIT_S, deadline.left_s / 2)))
         task, wait = self._refreshes[topic]
         if age_s >= EXPIRY_S and not wait.is_over:
