@@ -20,7 +20,7 @@ from quorumlog.node.config.key_source import KeyCommand, KeyFile, KeySource
 from quorumlog.node.config.parse import Address, BadValue
 from quorumlog.node.config.peer_names import PeerNames
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.node.config.settings import ENVIRONMENT_PREFIX, SETTINGS, Setting, nearest
+from quorumlog.node.config.settings import ENVIRONMENT_PREFIX, SETTINGS, Setting, suggestion
 from quorumlog.node.logs.output import Format
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.proto.extras import MissingExtra, require
@@ -267,8 +267,8 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, Given]:
         if setting is not None:
             given[setting.key] = Given(value, name)
         elif _is_meant_for_a_node(name):
-            hint = nearest(name, list(by_variable))
-            raise ConfigError("environment", name, f"unknown variable; the nearest is {hint}")
+            hint = suggestion(name, list(by_variable))
+            raise ConfigError("environment", name, f"unknown variable{hint}")
     return given
 
 
@@ -299,7 +299,7 @@ def _from_flags(arguments: argparse.Namespace) -> dict[str, Given]:
 def _known(key: str, source: str) -> Setting:
     setting = SETTINGS.get(key)
     if setting is None:
-        raise ConfigError(source, key, f"unknown key; the nearest is {nearest(key)}")
+        raise ConfigError(source, key, f"unknown key{suggestion(key)}")
     return setting
 
 

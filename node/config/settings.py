@@ -192,11 +192,9 @@ _TABLE = (
 SETTINGS = {setting.key: setting for setting in _TABLE}
 
 
-def nearest(key: str, choices: list[str] | None = None) -> str:
-    """Return the valid key that `key` was most likely meant to be."""
+def suggestion(key: str, choices: list[str] | None = None) -> str:
+    """Return "; the nearest is X" if `key` is a close misspelling of a valid key, or else an empty string."""
     valid = choices if choices is not None else list(SETTINGS)
-    by_name = [each for each in valid if each.rpartition(".")[2] == key]
-    if by_name:
-        return by_name[0]  # the section was forgotten
-    # A cutoff of 0 always finds one.
-    return difflib.get_close_matches(key, valid, n=1, cutoff=0.0)[0]
+    by_name = [each for each in valid if each.rpartition(".")[2] == key]  # the section was forgotten
+    found = by_name or difflib.get_close_matches(key, valid, n=1, cutoff=0.85)
+    return f"; the nearest is {found[0]}" if found else ""

@@ -10,7 +10,7 @@ from typing import Final
 
 from quorumlog.node.config.node_config import Config, ShownSetting
 from quorumlog.node.config.parse import BadValue, duration_text, size_text
-from quorumlog.node.config.settings import SETTINGS, nearest
+from quorumlog.node.config.settings import SETTINGS
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -133,9 +133,7 @@ class SettingsService:
         if key in SETTINGS:
             problem = f"{key}: each node has its own, in its configuration; shared are {', '.join(shared)}"
         else:
-            problem = (
-                f"there is no setting {key[:64]!r}; the nearest that is shared is {nearest(key, shared)}"
-            )
+            problem = f"there is no setting {key[:64]!r}; the cluster's settings are {', '.join(shared)}"
         raise Refusal(Reason.BAD_REQUEST, problem)
 
     def _limit(self, key: str, value: str) -> int | None:

@@ -14,7 +14,7 @@ import pytest
 
 from quorumlog.node.config.node_config import Config, ConfigError, add_flags, build, effective, gather
 from quorumlog.node.config.parse import Address
-from quorumlog.node.config.settings import SETTINGS, nearest
+from quorumlog.node.config.settings import SETTINGS
 
 MINIMAL = 'node_id = "n1"\ndata = "var/n1"\n'
 
@@ -129,7 +129,7 @@ def test_an_unknown_section_is_refused(tmp_path: Path) -> None:
     "variable", ["QUORUMLOG_CLIENT__LISTN", "QUORUMLOG_NODEID", "QUORUMLOG_RAFT__X", "QUORUMLOG_CLUSTR"]
 )
 def test_a_misspelt_variable_is_refused(tmp_path: Path, variable: str) -> None:
-    with pytest.raises(ConfigError, match=f"environment: {variable}: unknown variable; the nearest is"):
+    with pytest.raises(ConfigError, match=f"environment: {variable}: unknown variable"):
         load(tmp_path, environment={variable: "x"})
 
 
@@ -238,8 +238,10 @@ def test_every_setting_is_documented() -> None:
     assert not missing
 
 
-def test_the_nearest_of_a_key_without_any_likeness_is_still_a_key() -> None:
-    assert nearest("zzzz") in SETTINGS
+@pytest.mark.parametrize("key", ["zzzz", "log.retention.hours", "log.index.size.max.bytes"])
+def test_only_close_spellings_are_suggested(tmp_path: Path, key: str) -> None:
+    with pytest.raises(ConfigError, match=r"unknown key$"):
+        load(tmp_path, f"{key} = 1\n{MINIMAL}")
 
 
 def run_node(*arguments: str) -> subprocess.CompletedProcess[str]:
