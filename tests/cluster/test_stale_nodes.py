@@ -106,6 +106,7 @@ def test_without_a_majority_reads_continue_with_a_warning(cluster, topic, follow
     for other in set(cluster.node_ids) - {follower}:
         getattr(cluster, fault)(other)
     assert values(client, topic) == [b"old"]
+    client.close()  # waits for its log records
     assert caplog.text.count(WARNING) == 1
 
 
@@ -168,5 +169,6 @@ def test_a_resolved_transaction_joins_the_session(cluster, topic):
     for node_id in cluster.node_ids:
         cluster.repair_disk(node_id)
     assert tx.outcome()
+    assert [(each.topic, each.offset) for each in tx.result.records] == [(topic, -1)]
     assert not first.result.token.covers(client.session_token)
     assert values(client, topic, from_node=leader)[-1] == b"late"

@@ -19,7 +19,7 @@ from quorumlog.client.producer.partition_choice import PartitionChoice
 from quorumlog.client.producer.partitioner import Partitioner
 from quorumlog.client.tracing.activation import trace_injector
 from quorumlog.client.transaction.content import Content, Placed
-from quorumlog.client.transaction.transactor import Conditions, Transactor
+from quorumlog.client.transaction.transactor import Attempt, Conditions, Transactor, without_offsets
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.token import Token
@@ -111,6 +111,11 @@ async def commit(
                 connection.topics.forget(topic)
             raise
     return _result(len(content.records), placed, response)
+
+
+def resolved_result(content: Content, attempt: Attempt) -> TransactionResult:
+    """Return the result of a transaction that committed although its response was lost."""
+    return _result(len(content.records), attempt.batches, without_offsets(attempt))
 
 
 def _result(

@@ -15,7 +15,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.group.partitions import MemberPartitions
 from quorumlog.client.queue.job import AsyncJob
-from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit
+from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit, resolved_result
 from quorumlog.client.transaction.content import Content
 from quorumlog.client.transaction.transactor import Attempt, Forgotten, Transactor
 from quorumlog.proto import service_pb2
@@ -195,6 +195,8 @@ class AsyncTransaction(Surface, Generic[K, V]):
                 self._pool.give_back(transactor)
                 raise
             self._is_applied, self._unresolved = attempt.applied, None
+            if attempt.applied:
+                self._result = resolved_result(self._content, attempt)
             self._pool.give_back(transactor)
             self._tell_consumer()
         return bool(self._is_applied)

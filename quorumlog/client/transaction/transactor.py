@@ -39,6 +39,7 @@ class Attempt:
 
     epoch: int
     number: int
+    batches: Sequence[Placed]
     applied: bool | None = None  # None: not known
     token: Token = NO_TOKEN
 
@@ -102,7 +103,7 @@ class Transactor:
             if again and pending is not None:
                 await self._open(deadline)
                 if pending.applied:
-                    return _without_offsets(pending)
+                    return without_offsets(pending)
             while True:
                 identity = await self._identified(batches, deadline)
                 try:
@@ -185,7 +186,7 @@ class Transactor:
             traces=[conditions.span.wire()] if conditions.span is not None else (),
         )
         request.digest = digest_of(request)
-        attempt = self.pending = Attempt(identity.epoch, identity.next_number)
+        attempt = self.pending = Attempt(identity.epoch, identity.next_number, batches)
         try:
             response = await self._connection.call(request, write=True, deadline=deadline)
         except QuorumlogError as error:
@@ -194,7 +195,7 @@ class Transactor:
             if error.repeated:  # an earlier attempt may be on its way: fence it
                 await self._learn_outcome(error, deadline)
                 if attempt.applied:
-                    return _without_offsets(attempt)
+                    return without_offsets(attempt)
             self.pending = None  # refused without a trace: the number is free
             attempt.applied = False
             raise
@@ -207,6 +208,6 @@ class Transactor:
         return response
 
 
-def _without_offsets(attempt: Attempt) -> service_pb2.TransactResponse:
+def without_offsets(attempt: Attempt) -> service_pb2.TransactResponse:
     """Return the response for a transaction of which only the outcome is known."""
     return service_pb2.TransactResponse(token=attempt.token, duplicate=True)

@@ -46,6 +46,8 @@ def notes_on(status: ClusterStatus, node_id: str) -> list[str]:
         said.append(f"no answer: {node.error}")
     if node is not None and node.not_voting:
         said.append(f"does not vote: {node.not_voting}")
+    if node is not None and node.stale and status.leader_id:
+        said.append(f"stale: {node.stale}")
     if node is not None and (mismatch := address_mismatch(status, node)):
         said.append(": ".join(mismatch))
     if peer is not None and peer.refused:

@@ -169,4 +169,4 @@ class Watcher:
 
 
 def _silent(node: NodeStatus) -> NodeStatus:
-    return replace(node, reachable=False, role="", peers=(), alarms=(), not_voting="")
+    return replace(node, reachable=False, role="", peers=(), alarms=(), not_voting="", stale="")
