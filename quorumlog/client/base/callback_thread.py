@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import logging
 import os
@@ -40,6 +41,7 @@ class CallbackThread:
 
     def _reset(self) -> None:
         self.backlog = 0  # functions that are queued or running
+        self._is_abandoned = False
         self._queue: SimpleQueue[Callable[[], object]] = SimpleQueue()
         self._serving = threading.Lock()  # held while a thread serves the queue
 
@@ -47,13 +49,23 @@ class CallbackThread:
         """Queue a function. This never blocks."""
         self.backlog += 1
         self._queue.put(function)
-        if not self._serving.locked():
-            self._start()
-
-    def wait(self, timeout_s: float | None = None) -> None:
-        """Wait for the functions queued so far, unless they could be waiting for the calling thread."""
-        if not self.backlog or not _may_wait():
+        if self._serving.locked():
             return
+        if not this_thread.is_shared_loop:
+            self._start()
+            return
+        # Not at once: Thread.start() waits for the new thread, in which the garbage collector may run a
+        # finalizer that needs a lock of the caller. gRPC logs while it holds such a lock.
+        with suppress(RuntimeError):  # the loop has stopped; wait() starts the thread
+            asyncio.get_running_loop().call_soon_threadsafe(self._start)
+
+    def wait(self, timeout_s: float | None = None) -> bool:
+        """Wait for the functions queued so far, unless they could be waiting for the calling thread.
+
+        Returns False after a timeout.
+        """
+        if not self.backlog or self._is_abandoned or not _may_wait():
+            return True
         until_s = time.monotonic() + (float("inf") if timeout_s is None else timeout_s)
         reached = threading.Lock()  # not an Event, which an interrupt can leave locked
         reached.acquire()
@@ -61,9 +73,20 @@ class CallbackThread:
         with callback_locks_released():
             while not reached.acquire(timeout=max(0.0, min(_POLL_S, until_s - time.monotonic()))):
                 if time.monotonic() >= until_s:
-                    return
+                    return False
+        return True
+
+    def abandon(self) -> None:
+        """Report unfinished work at exit, and do not wait for it again."""
+        self._is_abandoned = True
+        with suppress(OSError, ValueError):
+            sys.stderr.write(
+                f"quorumlog: exiting before the callbacks in thread {self._name} have finished\n"
+            )
 
     def _start(self) -> None:
+        if self._serving.locked():
+            return
         try:
             threading.Thread(target=self._serve, args=(_IDLE_S,), name=self._name, daemon=True).start()
         except RuntimeError:  # Python 3.12 starts no threads at exit, so the caller of wait() does the work
@@ -104,8 +127,8 @@ def wait_at_exit() -> None:
     until_s = time.monotonic() + _EXIT_WAIT_S
     with suppress(KeyboardInterrupt):
         for reference in _instances.copy():
-            if (thread := reference()) is not None:
-                thread.wait(until_s - time.monotonic())
+            if (thread := reference()) is not None and not thread.wait(until_s - time.monotonic()):
+                thread.abandon()
 
 
 def _forget_parent() -> None:

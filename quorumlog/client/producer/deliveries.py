@@ -207,6 +207,8 @@ def tell_when_done(
 def _tell(batch: Batch) -> None:
     listeners, batch.listeners = batch.listeners, []
     first = batch.first or RecordMetadata(batch.topic, batch.partition, -1, -1, NO_TOKEN, 0, False, "")
+    # In a callback thread, sys.exit() would only skip the remaining callbacks.
+    caught = Exception if batch.callbacks is None else BaseException
     for on_delivery, run in groupby(listeners, itemgetter(0)):
         # Several producers may share the function.
         with nullcontext() if batch.callbacks is None else lock_of(on_delivery):
@@ -214,7 +216,7 @@ def _tell(batch: Batch) -> None:
                 for position in range(batch.count) if only is None else (only,):
                     try:
                         listener(batch.error, _record_at(first, position) if batch.first else first)
-                    except Exception:
+                    except caught:
                         log.exception(
                             "on_delivery failed for a record of %s/%s", batch.topic, batch.partition
                         )
