@@ -117,7 +117,9 @@ class ReadFitness:
             self._probe_due.set()
             is_over_limit = self.staleness_s > self._limit_s
             # Twice in a row: after a pause of this process, a probe gets its chance first.
-            if is_over_limit and was_over_limit and not self.is_stale:
+            is_lagging = is_over_limit and was_over_limit
+            # A node that is about to block on its disk could not tell its readers later.
+            if (is_lagging or self._consensus.awaits_disk) and not self.is_stale:
                 self._become_stale()
             was_over_limit = is_over_limit
 

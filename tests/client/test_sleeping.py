@@ -166,3 +166,19 @@ async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> 
             async with asyncio.timeout(50 * UNIT_S):
                 while len(read) < 200:
                     read |= {record.partition for record in await consumer.getmany()}
+
+
+@pytest.mark.integration
+async def test_a_grpc_stream_leaves_a_node_that_answers_only_pings(near: FakeCluster) -> None:
+    def streaming() -> list[Any]:
+        return [node for node in near.nodes.values() if "Consume" in node.arrived]
+
+    async with asyncio.timeout(30 * UNIT_S), AsyncClient(addresses(near)) as client:
+        await fill(client, 1)
+        async with client.consumer("one") as consumer:
+            await consumer.getone()
+            first = streaming()
+            for node in first:
+                node.asleep = True
+            while streaming() == first:
+                assert not await consumer.getmany(100)

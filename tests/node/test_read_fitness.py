@@ -31,6 +31,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 class Follower:
     node_id, leader_id = "n2", "n1"
+    awaits_disk = False
     round_trip_s, apply_s = 0.001, 0.0
 
     async def read_index(self, timeout_s):
@@ -95,6 +96,14 @@ def test_a_blocked_event_loop_does_not_make_a_node_stale():
             await asyncio.sleep(0.6)
 
     assert run(scenario) == 0
+
+
+def test_a_node_that_awaits_its_disk_is_stale_at_once():
+    async def scenario(node, fitness):
+        node.round_trip_s, node.awaits_disk = math.inf, True
+        await asyncio.sleep(0.3)
+
+    assert run(scenario) == 1
 
 
 def test_confirm_does_not_count_a_probe_that_began_before_it():

@@ -91,7 +91,10 @@ class GrpcLink:
 
     def open_consume(self, target: Target, request: Message) -> GrpcStream:
         """See Link."""
-        return self._open(target, lambda methods: partial(methods.stream(type(request)), request))
+        stream = self._open(target, lambda methods: partial(methods.stream(type(request)), request))
+        if isinstance(request, service_pb2.ConsumeRequest):
+            self._watch.mark_read(stream._call)
+        return stream
 
     def open_produce(self, target: Target) -> GrpcStream:
         """See Link."""

@@ -2,11 +2,15 @@
 
 Pings on their own connections cannot tell: on a slow link they wait behind the data. The connection for small
 calls has no such queue, so its pings speak for the node. When it is down, one call decides.
+
+gRPC's own threads answer pings even while the node's event loop is blocked. So a node whose Consume streams
+are idle also gets a call now and then. Only those streams are ended then, since they are safe to resume.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 from weakref import WeakSet
@@ -14,6 +18,7 @@ from weakref import WeakSet
 from quorumlog.client.grpc.channels import Channels
 
 _LOOK_S: Final = 0.5  # a look reads the state of a channel, and sends nothing
+_IDLE_LOOKS: Final = 6  # without a response, before a node with Consume streams is probed
 
 
 class SilenceWatch:
@@ -24,6 +29,8 @@ class SilenceWatch:
         self._channels = channels
         self._is_silent = is_silent
         self._calls: dict[str, set[Any]] = {}  # by address
+        self._reads: WeakSet[Any] = WeakSet()
+        self._idle_looks: Counter[str] = Counter()  # by address, since the last response or probe
         self._heard: set[str] = set()  # since their probes began
         self._probes: dict[str, asyncio.Task[None]] = {}
         self._timer: asyncio.TimerHandle | None = None
@@ -36,9 +43,14 @@ class SilenceWatch:
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look)
 
+    def mark_read(self, call: Any) -> None:
+        """Take note that a watched call is a Consume stream."""
+        self._reads.add(call)
+
     def heard(self, address: str) -> None:
         """Take note that a response has come."""
         self._heard.add(address)
+        self._idle_looks.pop(address, None)
 
     async def close(self) -> None:
         """Stop watching."""
@@ -56,11 +68,25 @@ class SilenceWatch:
         for address in self._calls.keys() - self._probes.keys():
             if not self._channels.is_connected(address):
                 self._probes[address] = loop.create_task(self._probe(address))
+                continue
+            self._idle_looks[address] += 1
+            if self._idle_looks[address] >= _IDLE_LOOKS:
+                del self._idle_looks[address]
+                if reads := [call for call in self._calls[address] if call in self._reads]:
+                    self._probes[address] = loop.create_task(self._probe_reads(address, reads))
+
+    async def _probe_reads(self, address: str, reads: list[Any]) -> None:
+        self._heard.discard(address)
+        if await self._is_silent(address) and address not in self._heard:
+            self._end(reads)
 
     async def _probe(self, address: str) -> None:
         self._heard.discard(address)
         if await self._is_silent(address) and address not in self._heard:
             self._channels.retire_streams(address)
-            for call in self._calls.pop(address, set()).copy():
-                self.ended.add(call)
-                call.cancel()
+            self._end(list(self._calls.pop(address, ())))
+
+    def _end(self, calls: list[Any]) -> None:
+        for call in calls:
+            self.ended.add(call)
+            call.cancel()
