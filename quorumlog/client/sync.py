@@ -83,7 +83,9 @@ from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.queue.view import QueuedRecord, QueuePart
 from quorumlog.client.table.store import TableEntry
 from quorumlog.client.table.table import AsyncTable
-from quorumlog.client.transaction.commit import TransactionResult
+from quorumlog.client.transaction.commit import (
+    TransactionResult,
+)
 from quorumlog.client.transaction.handling import Handler
 from quorumlog.client.transaction.outbox import DELIVERY_TIMEOUT_MS, AsyncOutbox
 from quorumlog.client.transaction.processor import AsyncProcessor, ProcessorBatch
