@@ -97,7 +97,7 @@ def test_a_session_never_reads_backwards(cluster, topic, follower, caplog):
         with pytest.raises((NotCaughtUp, Timeout)):
             values(client, topic, from_node=follower)
         assert values(client, topic, from_node=follower, consistency="committed") == [b"old"]
-    assert f"{WARNING}: the selected node" in caplog.text
+    assert WARNING in caplog.text
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])

@@ -29,6 +29,7 @@ READS: Final = frozenset(
     if "require_current" in message.fields_by_name
 )
 _POLL_S: Final = 0.5  # also before the first poll: nodes recover from a common pause sooner
+_POLL_TIMEOUT_S: Final = 2.0
 _IDLE_S: Final = 15.0  # the watch ends so long after the last read, or it would keep a dropped client alive
 _WARN_S: Final = 60.0
 
@@ -46,7 +47,12 @@ def is_current(status: service_pb2.StatusResponse) -> bool:
 class StaleReads:
     """The policy of one client. It sends no request until a node refuses a read."""
 
-    def __init__(self, has_current_node: Callable[[], Awaitable[bool]]) -> None:
+    def __init__(
+        self, has_current_node: Callable[[float], Awaitable[bool]], request_timeout_s: float
+    ) -> None:
+        """`has_current_node` polls all nodes with a timeout. The verdict takes a quarter of a request's."""
+        self._first_poll_s = min(_POLL_S, request_timeout_s / 12)
+        self._poll_timeout_s = min(_POLL_TIMEOUT_S, request_timeout_s / 6)
         self._has_current_node = has_current_node
         self._is_allowed = False
         self._streams: WeakKeyDictionary[ResponseStream, None] = WeakKeyDictionary()  # see opened()
@@ -87,8 +93,10 @@ class StaleReads:
 
     async def _wait_for_current_node(self) -> None:
         try:
-            await asyncio.sleep(_POLL_S)
-            while not await self._has_current_node():
+            await asyncio.sleep(self._first_poll_s)
+            while not await self._has_current_node(
+                _POLL_TIMEOUT_S if self._is_allowed else self._poll_timeout_s
+            ):
                 if time.monotonic() > self._read_s + _IDLE_S:
                     return
                 self._is_allowed = True
