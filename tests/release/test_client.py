@@ -66,11 +66,20 @@ def test_it_reads_its_own_write_at_a_lagging_follower(commit: str, nodes: LocalC
         assert values[0] == "[b'mine']"
 
 
+class ReleasedCluster(LocalCluster):
+    """Starts plain nodes: a release lacks the entry point that injects disk faults."""
+
+    async def _start(self, *node_ids: str) -> None:
+        for node in self._nodes:
+            node.entry_point = ["quorumlog.node"]
+        await super()._start(*node_ids)
+
+
 def test_a_stale_read_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The nodes of 35a39b7 have this defect: they ignore the session token of an e65d860 client."""
     release = released_build("35a39b7")
     monkeypatch.setenv("PYTHONPATH", release.environment["PYTHONPATH"])
-    with LocalCluster(tmp_path) as nodes, reading_at_a_lagging_follower("e65d860", nodes) as read:
+    with ReleasedCluster(tmp_path) as nodes, reading_at_a_lagging_follower("e65d860", nodes) as read:
         assert read("session") == "[]"
 
 
