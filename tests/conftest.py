@@ -15,6 +15,7 @@ import pytest
 from docker.errors import DockerException
 from hypothesis import settings
 
+from quorumlog.client.base.log_relay import log_relay
 from quorumlog.proto.invariants import enforce
 from tests.support.compose import build_image, compose_command
 from tests.support.nodes import NodeCluster
@@ -140,3 +141,19 @@ def image(docker_engine: docker.DockerClient, compose: list[str]) -> Iterator[st
     tag = build_image()
     yield tag
     docker_engine.images.remove(tag, force=True)
+
+
+class RelayedLogCapture:
+    """caplog, after the log records of the shared event loop have reached their handlers."""
+
+    def __init__(self, capture: pytest.LogCaptureFixture) -> None:
+        self._capture = capture
+
+    def __getattr__(self, name: str) -> object:
+        log_relay.flush()
+        return getattr(self._capture, name)
+
+
+@pytest.fixture
+def caplog(caplog: pytest.LogCaptureFixture) -> RelayedLogCapture:
+    return RelayedLogCapture(caplog)
