@@ -22,6 +22,7 @@ from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.reachability import watch_names
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import Statuses
+from quorumlog.node.raft_group.catalogue_loading import keep_catalogue_loaded
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.key_watch import KeyWatch
 from quorumlog.node.service.services import Services
@@ -93,7 +94,7 @@ class Node:
         self.services = parts.services  # for a front within this process
         self.client_address = client_address  # advertised
         self._key_watch = KeyWatch(parts.raft_group, parts.statuses, config.keys)
-        self._name_watch: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
 
     @property
     def peer_address(self) -> str:
@@ -123,7 +124,9 @@ class Node:
             await front.serve()
         self._key_watch.start()
         if len(self._config.members) > 1:
-            self._name_watch = asyncio.ensure_future(watch_names(self._config.members, self._votes))
+            self._tasks.append(asyncio.create_task(watch_names(self._config.members, self._votes)))
+        group = self._parts.raft_group
+        self._tasks.append(asyncio.create_task(keep_catalogue_loaded(group.reader, group.machine.views)))
         logger.info("serving clients at %s, peers at %s", self.client_address, self.peer_address)
 
     async def until_leading(self) -> None:
@@ -150,8 +153,8 @@ class Node:
         self._consensus.loop_watch.stop()
         self._key_watch.stop()
         parts = self._parts
-        if self._name_watch is not None:
-            self._name_watch.cancel()
+        for task in self._tasks:
+            task.cancel()
         for front in parts.fronts:
             front.drain()
         await self._hand_over()

@@ -39,11 +39,12 @@ from quorumlog.storage.manifest import NAME as MANIFEST_NAME
 from quorumlog.storage.manifest import NO_DIRECTORY, LogIdentity, Manifest
 from quorumlog.storage.opening import LOCK_NAME
 from quorumlog.storage.scan import Window, count_nonzero_tail, scan
+from quorumlog.storage.sealed_view import SealedView
 from quorumlog.storage.segment import file_name
 from quorumlog.storage.segment_directory import Listing, SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.state import decode_state, encode_state
-from quorumlog.storage.view import SealedView, as_of_first_release
+from quorumlog.storage.view import as_of_first_release
 from quorumlog.storage.view_set import ViewSet
 from quorumlog.storage.watermark import ReadSlots
 

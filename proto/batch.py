@@ -4,6 +4,7 @@ A batch is a BatchHeader, which servers read, and a body, which they never do: t
 stored, travel between peers and reach the consumer unchanged. The body is a BatchBody (columns) under a
 codec; the header's crc32c is of the body as it stands, so it can be verified without unpacking.
 A batch of a Kafka producer keeps its own format as encoding 2: see kafka/records.py.
+The archive merges small batches into encoding 3: see storage/archive/merging.py.
 
     BatchError          the batch cannot be taken as it is
       BadChecksum         the body was damaged on the way: sending again may help
@@ -13,11 +14,12 @@ A batch of a Kafka producer keeps its own format as encoding 2: see kafka/record
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import dataclass, field
-from operator import attrgetter, lt
-from typing import TypeAlias, cast
+from itertools import accumulate
+from operator import attrgetter, lt, sub
+from typing import NamedTuple, TypeAlias, cast
 
 from google.protobuf.message import DecodeError
 
@@ -31,6 +33,7 @@ from quorumlog.proto.protocol import BATCH_BYTES_MAX, RECORD_BYTES_MAX
 # BatchHeader.encoding.
 ENCODING_COLUMNS = 1  # BatchBody
 ENCODING_KAFKA = 2
+ENCODING_MERGED = 3  # BatchBody with parts
 
 # Each record takes this much of a body as it stands, packed or not. An empty value costs as much unpacked,
 # and without a floor a body of a few bytes could claim (and make every replica's view hold) 2**32 records.
@@ -81,6 +84,47 @@ class Record:
         return size
 
 
+class Parts(NamedTuple):
+    """The original batches of a merged batch, column by column."""
+
+    offset_deltas: Sequence[int]  # of each base offset, less that of the merged batch
+    spans: Sequence[int]
+    append_times_ms: Sequence[int]  # as stored: the merged batch's own time caps them after a clock rewind
+    raft_indexes: Sequence[int]
+
+    @classmethod
+    def read(cls, stored: batch_pb2.BatchParts) -> Parts:
+        """Decode the parts. Raises BadBatch."""
+        steps = stored.offset_steps, stored.append_time_steps, stored.raft_index_steps
+        deltas, times_ms, indexes = (list(accumulate(each[:])) for each in steps)
+        if deltas[:1] != [0] or not len(deltas) == len(stored.spans) == len(times_ms) == len(indexes):
+            raise BadBatch("parts: expected columns of equal length, starting at the batch's base offset")
+        return cls(deltas, stored.spans[:], times_ms, indexes)
+
+    def write(self, stored: batch_pb2.BatchParts) -> None:
+        """Encode the parts into an empty message."""
+        stored.spans.extend(self.spans)
+        for steps, column in (
+            (stored.offset_steps, self.offset_deltas),
+            (stored.append_time_steps, self.append_times_ms),
+            (stored.raft_index_steps, self.raft_indexes),
+        ):
+            steps.extend(map(sub, column, (0, *column)))
+
+    def number_at(self, offset_delta: int) -> int:
+        """Return the number of the part that holds a record."""
+        return bisect_right(self.offset_deltas, offset_delta) - 1
+
+    def times_at(self, offset_deltas: Sequence[int], latest_ms: int) -> Sequence[int]:
+        """Return the append times of these records. `latest_ms` is that of the merged batch."""
+        bases, times_ms = self.offset_deltas, self.append_times_ms
+        if isinstance(offset_deltas, range) and bases[-1] + self.spans[-1] == len(bases):  # one offset each
+            found = times_ms[offset_deltas.start : offset_deltas.stop]
+        else:
+            found = [times_ms[bisect_right(bases, delta) - 1] for delta in offset_deltas]
+        return found if times_ms[-1] <= latest_ms else [min(each, latest_ms) for each in found]
+
+
 @dataclass(frozen=True, slots=True)
 class BatchColumns:
     """A decoded batch, column by column: a consumer's fast path, without an object per record."""
@@ -92,6 +136,7 @@ class BatchColumns:
     offset_deltas: Sequence[int]  # of each record, less the batch's base offset
     headers: dict[int, tuple[Header, ...]] = field(default_factory=dict)  # by position, only if there are any
     size: int = field(default=0, compare=False)  # of the body without compression, in bytes
+    parts: Parts | None = None  # only of a merged batch
 
     def __len__(self) -> int:
         return len(self.values)
@@ -111,7 +156,7 @@ class BatchColumns:
 class ParsedBatch:
     """A batch of which only some records are needed: Python objects are made for those alone."""
 
-    __slots__ = ("body", "count", "first_timestamp_ms", "memory_bytes", "offset_deltas")
+    __slots__ = ("body", "count", "first_timestamp_ms", "memory_bytes", "offset_deltas", "parts")
 
     def __init__(
         self, header: batch_pb2.BatchHeader, body: Buffer, *, max_batch_bytes: int = BATCH_BYTES_MAX
@@ -130,6 +175,9 @@ class ParsedBatch:
         self.count, self.first_timestamp_ms = header.count, header.first_timestamp_ms
         self.offset_deltas = _offset_deltas(parsed.offset_deltas, header)
         items = self.count + len(parsed.keys) + len(parsed.timestamp_deltas)
+        self.parts = Parts.read(parsed.parts) if header.encoding == ENCODING_MERGED else None
+        if self.parts is not None:
+            items += sum(map(len, self.parts))
         self.memory_bytes = size + items * _ITEM_BYTES + len(parsed.headers) * _HEADERS_BYTES
 
     def keys(self, first: int, last: int) -> Sequence[bytes | None] | None:
@@ -152,6 +200,7 @@ class ParsedBatch:
             timestamp_deltas=body.timestamp_deltas[first:last],
             offset_deltas=deltas[first:last],
             headers=headers,
+            parts=self.parts,
         )
 
 
@@ -189,6 +238,17 @@ def encode_columns(
 
     The caller has checked their sizes.
     """
+    body = columns_body(values, keys, timestamps_ms, headers)
+    return seal(body, len(values), timestamps_ms[0], timestamps_ms[-1], codec, max_batch_bytes)
+
+
+def columns_body(
+    values: Sequence[bytes | None],
+    keys: Sequence[bytes | None],
+    timestamps_ms: Sequence[int],
+    headers: Mapping[int, Iterable[Header]],
+) -> batch_pb2.BatchBody:
+    """Return the body of these records, with timestamps relative to the first."""
     count, first = len(values), timestamps_ms[0]
     body = batch_pb2.BatchBody()
     body.values.extend(_without_nulls(values, body.null_values))
@@ -199,7 +259,7 @@ def encode_columns(
     for position, pairs in headers.items():
         names, contents = zip(*pairs, strict=True)
         body.headers.add(position=position, names=names, values=contents)
-    return _seal(body, count, first, timestamps_ms[-1], codec, max_batch_bytes)
+    return body
 
 
 def encode_record(
@@ -219,7 +279,7 @@ def encode_record(
     if headers:
         names, contents = zip(*headers)  # noqa: B905 - they are pairs
         body.headers.add(names=names, values=contents)
-    return _seal(body, 1, timestamp_ms, timestamp_ms, codec, BATCH_BYTES_MAX)
+    return seal(body, 1, timestamp_ms, timestamp_ms, codec, BATCH_BYTES_MAX)
 
 
 def _without_nulls(column: Sequence[bytes | None], nulls: MutableSequence[int]) -> Sequence[bytes]:
@@ -242,7 +302,7 @@ def encode_values(
     if not values:
         raise BadBatch("a batch holds at least one record")
     _check_record_sizes(map(len, values), max_record_bytes)
-    return _seal(
+    return seal(
         batch_pb2.BatchBody(values=values), len(values), timestamp_ms, timestamp_ms, codec, max_batch_bytes
     )
 
@@ -298,6 +358,7 @@ def decode_checked_batch(
         offset_deltas=_offset_deltas(columns.offset_deltas, header),
         headers=_headers(headers, count) if headers else {},
         size=len(unpacked),
+        parts=Parts.read(columns.parts) if header.encoding == ENCODING_MERGED else None,
     )
 
 
@@ -310,6 +371,8 @@ def with_records(
         codec, packed = header.codec, kafka.thin(bytes(body), positions)
     else:
         kept = body_of(found, positions, is_thinned=True)
+        if found.parts is not None:
+            found.parts.write(kept.parts)
         codec, packed = _pack(header.codec, kept.SerializeToString(), len(positions) * MIN_RECORD_BYTES)
     thinned = batch_pb2.BatchHeader()
     thinned.CopyFrom(header)
@@ -339,7 +402,7 @@ def body_of(
 
 def readable_encodings() -> tuple[int, ...]:
     """Return the `encodings` of a read request: Kafka batches need the packages of all codecs."""
-    return (ENCODING_KAFKA,) if has_all_codecs() else ()
+    return (ENCODING_KAFKA, ENCODING_MERGED) if has_all_codecs() else (ENCODING_MERGED,)
 
 
 def _decode_kafka(header: batch_pb2.BatchHeader, body: bytes, limit: int) -> BatchColumns:
@@ -367,7 +430,7 @@ def _check_record_sizes(sizes: Iterable[int], limit: int) -> None:
         raise BatchTooLarge(f"record: at most {limit} bytes, got {largest}")
 
 
-def _seal(
+def seal(
     columns: batch_pb2.BatchBody,
     count: int,
     first_timestamp_ms: int,
@@ -375,6 +438,7 @@ def _seal(
     codec: batch_pb2.Codec,
     max_batch_bytes: int,
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
+    """Serialize and compress a body, and return it with its header. Raises BatchTooLarge."""
     body = columns.SerializeToString()
     if len(body) > max_batch_bytes:
         raise BatchTooLarge(f"batch body: at most {max_batch_bytes} bytes, got {len(body)}")
@@ -424,8 +488,8 @@ def _parse(unpacked: bytes, count: int) -> batch_pb2.BatchBody:
 
 
 def _check_known(header: batch_pb2.BatchHeader) -> None:
-    if header.encoding not in (ENCODING_COLUMNS, ENCODING_KAFKA):
-        raise BadBatch(f"encoding: expected {ENCODING_COLUMNS} or {ENCODING_KAFKA}, got {header.encoding}")
+    if header.encoding not in (ENCODING_COLUMNS, ENCODING_KAFKA, ENCODING_MERGED):
+        raise BadBatch(f"encoding: expected {ENCODING_COLUMNS} to {ENCODING_MERGED}, got {header.encoding}")
     if header.key_id:
         raise BadBatch(f"key_id: expected a plain body, got one encrypted with key {header.key_id:08x}")
     if header.codec not in _CODECS:
@@ -437,7 +501,7 @@ def _check_known(header: batch_pb2.BatchHeader) -> None:
 def _check_body(header: batch_pb2.BatchHeader, body: Buffer) -> None:
     if header.body_size != len(body):
         raise BadBatch(f"body_size: the header says {header.body_size}, got {len(body)}")
-    if header.count * MIN_RECORD_BYTES > len(body) and header.encoding == ENCODING_COLUMNS:
+    if header.count * MIN_RECORD_BYTES > len(body) and header.encoding != ENCODING_KAFKA:
         raise BadBatch(f"count: at most {len(body) // MIN_RECORD_BYTES} in this body, got {header.count}")
     actual = crc32c(body)
     if header.body_crc32c != actual:

@@ -47,7 +47,7 @@ class BatchHeader(_message.Message):
     def __init__(self, encoding: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ..., count: _Optional[int] = ..., span: _Optional[int] = ..., first_timestamp_ms: _Optional[int] = ..., last_timestamp_ms: _Optional[int] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., sequence: _Optional[int] = ..., body_crc32c: _Optional[int] = ..., body_size: _Optional[int] = ..., offset_deltas: _Optional[_Iterable[int]] = ..., key_id: _Optional[int] = ...) -> None: ...
 
 class BatchBody(_message.Message):
-    __slots__ = ("values", "keys", "timestamp_deltas", "null_values", "null_keys", "headers", "offset_deltas")
+    __slots__ = ("values", "keys", "timestamp_deltas", "null_values", "null_keys", "headers", "offset_deltas", "parts")
     VALUES_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     TIMESTAMP_DELTAS_FIELD_NUMBER: _ClassVar[int]
@@ -55,6 +55,7 @@ class BatchBody(_message.Message):
     NULL_KEYS_FIELD_NUMBER: _ClassVar[int]
     HEADERS_FIELD_NUMBER: _ClassVar[int]
     OFFSET_DELTAS_FIELD_NUMBER: _ClassVar[int]
+    PARTS_FIELD_NUMBER: _ClassVar[int]
     values: _containers.RepeatedScalarFieldContainer[bytes]
     keys: _containers.RepeatedScalarFieldContainer[bytes]
     timestamp_deltas: _containers.RepeatedScalarFieldContainer[int]
@@ -62,7 +63,20 @@ class BatchBody(_message.Message):
     null_keys: _containers.RepeatedScalarFieldContainer[int]
     headers: _containers.RepeatedCompositeFieldContainer[RecordHeaders]
     offset_deltas: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, values: _Optional[_Iterable[bytes]] = ..., keys: _Optional[_Iterable[bytes]] = ..., timestamp_deltas: _Optional[_Iterable[int]] = ..., null_values: _Optional[_Iterable[int]] = ..., null_keys: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[RecordHeaders, _Mapping]]] = ..., offset_deltas: _Optional[_Iterable[int]] = ...) -> None: ...
+    parts: BatchParts
+    def __init__(self, values: _Optional[_Iterable[bytes]] = ..., keys: _Optional[_Iterable[bytes]] = ..., timestamp_deltas: _Optional[_Iterable[int]] = ..., null_values: _Optional[_Iterable[int]] = ..., null_keys: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[RecordHeaders, _Mapping]]] = ..., offset_deltas: _Optional[_Iterable[int]] = ..., parts: _Optional[_Union[BatchParts, _Mapping]] = ...) -> None: ...
+
+class BatchParts(_message.Message):
+    __slots__ = ("offset_steps", "spans", "append_time_steps", "raft_index_steps")
+    OFFSET_STEPS_FIELD_NUMBER: _ClassVar[int]
+    SPANS_FIELD_NUMBER: _ClassVar[int]
+    APPEND_TIME_STEPS_FIELD_NUMBER: _ClassVar[int]
+    RAFT_INDEX_STEPS_FIELD_NUMBER: _ClassVar[int]
+    offset_steps: _containers.RepeatedScalarFieldContainer[int]
+    spans: _containers.RepeatedScalarFieldContainer[int]
+    append_time_steps: _containers.RepeatedScalarFieldContainer[int]
+    raft_index_steps: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, offset_steps: _Optional[_Iterable[int]] = ..., spans: _Optional[_Iterable[int]] = ..., append_time_steps: _Optional[_Iterable[int]] = ..., raft_index_steps: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class RecordHeaders(_message.Message):
     __slots__ = ("position", "names", "values")

@@ -44,6 +44,7 @@ class LogLimit(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     LOG_RECLAIM_WITHIN_MS: _ClassVar[LogLimit]
     LOG_REPLAY_BYTES: _ClassVar[LogLimit]
     LOG_CLEAN_UNDO_MS: _ClassVar[LogLimit]
+    LOG_GROUP_EXPIRY_MS: _ClassVar[LogLimit]
 CLEANUP_DELETE: Cleanup
 CLEANUP_COMPACT: Cleanup
 GROUP_ORDERED: GroupKind
@@ -63,6 +64,7 @@ LOG_RETENTION_AGE_MS: LogLimit
 LOG_RECLAIM_WITHIN_MS: LogLimit
 LOG_REPLAY_BYTES: LogLimit
 LOG_CLEAN_UNDO_MS: LogLimit
+LOG_GROUP_EXPIRY_MS: LogLimit
 
 class EntryHeader(_message.Message):
     __slots__ = ("time_ms", "feature_level", "commands", "rewinds", "step_ms")
@@ -205,7 +207,7 @@ class TopicSettings(_message.Message):
     def __init__(self, retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., retention_records: _Optional[int] = ..., cleanup: _Optional[_Union[Cleanup, str]] = ..., min_compaction_lag_ms: _Optional[int] = ..., max_compaction_lag_ms: _Optional[int] = ..., delete_retention_ms: _Optional[int] = ..., max_record_bytes: _Optional[int] = ..., key_guards: bool = ..., kafka_batch_bytes: _Optional[int] = ..., kafka_configs: _Optional[str] = ...) -> None: ...
 
 class ArchiveTopic(_message.Message):
-    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written")
+    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written", "progress")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
     NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
@@ -223,6 +225,7 @@ class ArchiveTopic(_message.Message):
     DIRTY_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     YOUNG_FROM_FIELD_NUMBER: _ClassVar[int]
     RECORDS_WRITTEN_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     replaces: int
     next_base: int
@@ -240,7 +243,30 @@ class ArchiveTopic(_message.Message):
     dirty_since_ms: int
     young_from: int
     records_written: int
-    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., keeps_undo: bool = ..., undo: _Optional[_Union[UndoFiles, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., young_from: _Optional[int] = ..., records_written: _Optional[int] = ...) -> None: ...
+    progress: CompactionProgress
+    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., keeps_undo: bool = ..., undo: _Optional[_Union[UndoFiles, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., young_from: _Optional[int] = ..., records_written: _Optional[int] = ..., progress: _Optional[_Union[CompactionProgress, _Mapping]] = ...) -> None: ...
+
+class CompactionProgress(_message.Message):
+    __slots__ = ("next_base", "group_size", "pending", "tombstones_before", "young_from", "young", "ends", "records", "tombstones")
+    NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
+    GROUP_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PENDING_FIELD_NUMBER: _ClassVar[int]
+    TOMBSTONES_BEFORE_FIELD_NUMBER: _ClassVar[int]
+    YOUNG_FROM_FIELD_NUMBER: _ClassVar[int]
+    YOUNG_FIELD_NUMBER: _ClassVar[int]
+    ENDS_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    TOMBSTONES_FIELD_NUMBER: _ClassVar[int]
+    next_base: int
+    group_size: int
+    pending: _containers.RepeatedScalarFieldContainer[int]
+    tombstones_before: int
+    young_from: int
+    young: _containers.RepeatedScalarFieldContainer[int]
+    ends: _containers.RepeatedScalarFieldContainer[int]
+    records: _containers.RepeatedScalarFieldContainer[int]
+    tombstones: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, next_base: _Optional[int] = ..., group_size: _Optional[int] = ..., pending: _Optional[_Iterable[int]] = ..., tombstones_before: _Optional[int] = ..., young_from: _Optional[int] = ..., young: _Optional[_Iterable[int]] = ..., ends: _Optional[_Iterable[int]] = ..., records: _Optional[_Iterable[int]] = ..., tombstones: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class UndoFiles(_message.Message):
     __slots__ = ("next_base", "files", "sizes", "redacted_through", "dirty_bytes", "dirty_since_ms")
@@ -856,7 +882,7 @@ class ClockStep(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., size_ms: _Optional[int] = ...) -> None: ...
 
 class TopicState(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores")
+    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -865,6 +891,7 @@ class TopicState(_message.Message):
     THINNED_AT_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_AT_FIELD_NUMBER: _ClassVar[int]
     RESTORES_FIELD_NUMBER: _ClassVar[int]
+    WRITTEN_AT_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionState]
@@ -873,7 +900,8 @@ class TopicState(_message.Message):
     thinned_at: int
     compacted_at: int
     restores: _containers.RepeatedCompositeFieldContainer[RestoredEnds]
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ...) -> None: ...
+    written_at: int
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ...) -> None: ...
 
 class RestoredEnds(_message.Message):
     __slots__ = ("raft_index", "ends")
@@ -922,7 +950,7 @@ class KeyCount(_message.Message):
     def __init__(self, key_id: _Optional[int] = ..., encryptions: _Optional[int] = ...) -> None: ...
 
 class ArchivedTopicState(_message.Message):
-    __slots__ = ("topic_id", "raft_index", "next_base", "files", "sizes", "records", "tombstones", "alone_before", "alone_since", "alone_since_ms", "deletes_gone", "deletes_since", "archived_ms", "redacted_through", "before", "dirty_bytes", "dirty_since_ms")
+    __slots__ = ("topic_id", "raft_index", "next_base", "files", "sizes", "records", "tombstones", "alone_before", "alone_since", "alone_since_ms", "deletes_gone", "deletes_since", "archived_ms", "redacted_through", "before", "dirty_bytes", "dirty_since_ms", "progress")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
@@ -940,6 +968,7 @@ class ArchivedTopicState(_message.Message):
     BEFORE_FIELD_NUMBER: _ClassVar[int]
     DIRTY_BYTES_FIELD_NUMBER: _ClassVar[int]
     DIRTY_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     raft_index: int
     next_base: int
@@ -957,7 +986,8 @@ class ArchivedTopicState(_message.Message):
     before: ArchivedTopicState
     dirty_bytes: int
     dirty_since_ms: int
-    def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., alone_before: _Optional[int] = ..., alone_since: _Optional[int] = ..., alone_since_ms: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., deletes_since: _Optional[int] = ..., archived_ms: _Optional[int] = ..., redacted_through: _Optional[int] = ..., before: _Optional[_Union[ArchivedTopicState, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ...) -> None: ...
+    progress: CompactionProgress
+    def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., alone_before: _Optional[int] = ..., alone_since: _Optional[int] = ..., alone_since_ms: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., deletes_since: _Optional[int] = ..., archived_ms: _Optional[int] = ..., redacted_through: _Optional[int] = ..., before: _Optional[_Union[ArchivedTopicState, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., progress: _Optional[_Union[CompactionProgress, _Mapping]] = ...) -> None: ...
 
 class ProducerState(_message.Message):
     __slots__ = ("producer_id", "epoch", "streams", "name", "identity", "mark", "last_transaction", "opener", "opened_ms", "kafka", "lost_streams")

@@ -295,10 +295,14 @@ class HoldFiles(_message.Message):
     def __init__(self, files: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class FilesHeld(_message.Message):
-    __slots__ = ("files",)
+    __slots__ = ("files", "unpublished_topics", "unpublished_replaces")
     FILES_FIELD_NUMBER: _ClassVar[int]
+    UNPUBLISHED_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    UNPUBLISHED_REPLACES_FIELD_NUMBER: _ClassVar[int]
     files: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, files: _Optional[_Iterable[int]] = ...) -> None: ...
+    unpublished_topics: _containers.RepeatedScalarFieldContainer[int]
+    unpublished_replaces: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, files: _Optional[_Iterable[int]] = ..., unpublished_topics: _Optional[_Iterable[int]] = ..., unpublished_replaces: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class FetchSegment(_message.Message):
     __slots__ = ("base", "file", "position")

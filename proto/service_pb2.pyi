@@ -1602,14 +1602,16 @@ class ForgetProducerResponse(_message.Message):
     def __init__(self, token: _Optional[bytes] = ...) -> None: ...
 
 class ReadStateRequest(_message.Message):
-    __slots__ = ("lease_id", "lease_step", "node_id")
+    __slots__ = ("lease_id", "lease_step", "node_id", "has_progressed")
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_STEP_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    HAS_PROGRESSED_FIELD_NUMBER: _ClassVar[int]
     lease_id: int
     lease_step: LeaseStep
     node_id: str
-    def __init__(self, lease_id: _Optional[int] = ..., lease_step: _Optional[_Union[LeaseStep, str]] = ..., node_id: _Optional[str] = ...) -> None: ...
+    has_progressed: bool
+    def __init__(self, lease_id: _Optional[int] = ..., lease_step: _Optional[_Union[LeaseStep, str]] = ..., node_id: _Optional[str] = ..., has_progressed: bool = ...) -> None: ...
 
 class StatePiece(_message.Message):
     __slots__ = ("data", "is_leased")
@@ -1620,29 +1622,35 @@ class StatePiece(_message.Message):
     def __init__(self, data: _Optional[bytes] = ..., is_leased: bool = ...) -> None: ...
 
 class SumSegmentsRequest(_message.Message):
-    __slots__ = ("first_base", "bytes_per_second", "through_index", "node_id")
+    __slots__ = ("first_base", "bytes_per_second", "through_index", "node_id", "with_archive")
     FIRST_BASE_FIELD_NUMBER: _ClassVar[int]
     BYTES_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     THROUGH_INDEX_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    WITH_ARCHIVE_FIELD_NUMBER: _ClassVar[int]
     first_base: int
     bytes_per_second: int
     through_index: int
     node_id: str
-    def __init__(self, first_base: _Optional[int] = ..., bytes_per_second: _Optional[int] = ..., through_index: _Optional[int] = ..., node_id: _Optional[str] = ...) -> None: ...
+    with_archive: bool
+    def __init__(self, first_base: _Optional[int] = ..., bytes_per_second: _Optional[int] = ..., through_index: _Optional[int] = ..., node_id: _Optional[str] = ..., with_archive: bool = ...) -> None: ...
 
 class SegmentSum(_message.Message):
-    __slots__ = ("base", "last_index", "bytes", "crc32c", "chain", "error")
+    __slots__ = ("base", "last_index", "bytes", "crc32c", "chain", "error", "archive_file", "archive_checked")
     BASE_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
     CRC32C_FIELD_NUMBER: _ClassVar[int]
     CHAIN_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVE_FILE_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVE_CHECKED_FIELD_NUMBER: _ClassVar[int]
     base: int
     last_index: int
     bytes: int
     crc32c: int
     chain: int
     error: str
-    def __init__(self, base: _Optional[int] = ..., last_index: _Optional[int] = ..., bytes: _Optional[int] = ..., crc32c: _Optional[int] = ..., chain: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
+    archive_file: str
+    archive_checked: bool
+    def __init__(self, base: _Optional[int] = ..., last_index: _Optional[int] = ..., bytes: _Optional[int] = ..., crc32c: _Optional[int] = ..., chain: _Optional[int] = ..., error: _Optional[str] = ..., archive_file: _Optional[str] = ..., archive_checked: bool = ...) -> None: ...

@@ -40,7 +40,7 @@ class RaftConfig:
     election_timeout_s_max: float = 0.8
     heartbeat_s: float = 0.1
     replay_bytes: int = REPLAY_BYTES  # a new node gets a longer log as files, not entry by entry
-    scrub_bytes_per_s: int = 0  # 0: sealed files are checked only when they are read
+    scrub_bytes_per_s: int | None = 0  # 0: no scrub; None: derived from the size and the period
     scrub_period_s: float = DAY_S
     tls: PeerTls | None = None
 

@@ -67,7 +67,13 @@ class ReplicatedLog(Protocol):
     async def spread(self, files: Sequence[int], timeout_s: float) -> None:
         """Return when a majority of the nodes has these archive files, which are here.
 
-        Raises NotLeader, Busy, NotConfirmed.
+        Raises NotLeader, Busy, or NotConfirmed after `timeout_s` without progress.
+        """
+
+    def take_unpublished(self) -> dict[int, int]:
+        """Return the topics for which a node has reported unpublished archive files since the last call.
+
+        Each topic id maps to the newest entry that such files were written to replace.
         """
 
     def may_start_at(self, base: int) -> bool:

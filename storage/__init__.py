@@ -34,6 +34,7 @@ How the parts fit
     check.py         a sealed file, compared with its neighbours; scrub.py: all of them
     copy.py          a sealed file from a peer, on its way into the place of a damaged one
     front.py         older segments from a peer, on their way to the beginning of the log
+    catalogue/       which file holds an offset or a time; loader.py: a lookup's disk reads, in a thread
     sealable.py      a finished segment, as a state machine hands it over to be sealed
     segment_sizes.py sizes of the sealed log files: no frequent operation walks over all segments
 

@@ -37,10 +37,10 @@ from quorumlog.storage.format import (
 from quorumlog.storage.frame import BadFrame, FrameHeader, check_link, parse_header
 from quorumlog.storage.index import Index
 from quorumlog.storage.manifest import LogIdentity
+from quorumlog.storage.sealed_view import ViewHeader
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.stamp import STAMP_BYTES
 from quorumlog.storage.state import StateHeader
-from quorumlog.storage.view import ViewHeader
 
 PIECE_BYTES = 256 * 1024  # read at once
 # The cost of a frame beside its bytes: 10 us of Python take as long as reading so many bytes.
@@ -313,9 +313,8 @@ def check_view(source: Source, base: int, next_base: int) -> Steps:
     header = ViewHeader.decode(source.read(0, VIEW_HEADER_BYTES), size, source.name)
     found = header.base, header.next_base
     source.require(found == (base, next_base), 0, f"bases: expected {(base, next_base)}, got {found}")
-    end = VIEW_HEADER_BYTES + header.partitions * VIEW_DIRECTORY.size
-    directory = source.read(VIEW_HEADER_BYTES, end - VIEW_HEADER_BYTES)
-    header.check_directory(directory, source.name)
+    end = VIEW_HEADER_BYTES + header.directory_bytes
+    directory, _ = header.split_directory(source.read(VIEW_HEADER_BYTES, header.directory_bytes), source.name)
     yield end
     for _, _, count, first, next_offset, position, stated, _ in VIEW_DIRECTORY.iter_unpack(directory):
         source.require(position == end, end, f"tables: expected at {end}, got {position}")

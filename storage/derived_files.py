@@ -7,9 +7,9 @@ from threading import Lock
 
 from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, opening_to_read
+from quorumlog.storage.sealed_view import SealedView
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.state import StateFile, decode_state, encode_state
-from quorumlog.storage.view import SealedView
 
 
 class DerivedFiles:
@@ -81,7 +81,7 @@ class DerivedFiles:
                 data = file.map(size) if size else memoryview(b"")
         except FileNotFoundError as error:
             raise Damaged(path.name, 0, None, "the file is missing") from error
-        return SealedView(data, path.name, report)
+        return SealedView(data, path.name, report, (file, 0))
 
     def usable_states(self, bases: tuple[int, ...]) -> list[int]:
         """Return the bases of the states that lack no view of the segments before them, newest first."""

@@ -95,6 +95,8 @@ segment is active; a sealed one ends with its last frame.
     |               | tion  |       |               |               | the tables    | tables|       |
     +---------------+-------+-------+---------------+---------------+---------------+-------+-------+
       bytes: total size of the partition's bodies in this segment; 0 if unknown or empty
+    timestamps, only with flag 4: for each directory entry the largest timestamp in its rows (i64). Their
+      crc is at position 64 of the header. They are written from feature level 4 on.
     tables: rows of 80 bytes, then for every offset from first to next - 1 the number of its row (u32)
 
     row:
@@ -131,7 +133,8 @@ are no longer read from the log. <sum> is the blake2b-8 of the whole file, as a 
 
     The view after the bodies has flag 2, which means that offsets may be missing. It has no table of row
     numbers, so rows are found by binary search. Its positions refer to this file. A partition without records
-    here is also listed, with both offsets set to its end in the preceding files.
+    here is also listed, with both offsets set to its end in the preceding files. From feature level 4 they
+    may be lower, or 0: a partition's end is the maximum over the topic's files.
 
     footer, 12 bytes: u64 position of the view | u32 masked crc of it
 
@@ -204,6 +207,8 @@ INDEX_SLOT = struct.Struct("<IIQ")
 VIEW_HEADER = struct.Struct("<8sHHIQQqqQIII")
 VIEW_WITHOUT_STATE = 1  # flag
 VIEW_WITH_HOLES = 2  # flag
+VIEW_WITH_TIMESTAMPS = 4  # flag
+VIEW_TIMESTAMP = struct.Struct("<q")
 VIEW_MAGIC = b"QLOGVIE\0"
 VIEW_HEADER_BYTES = VIEW_HEADER.size + 4
 VIEW_DIRECTORY = struct.Struct("<QIIQQQII")

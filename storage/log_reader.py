@@ -7,7 +7,8 @@ never changes them in place. A file stays open as long as a reader holds it.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from itertools import pairwise
 
 from quorumlog.storage.active_segment import ActiveSegment
@@ -24,19 +25,19 @@ from quorumlog.storage.check import (
 from quorumlog.storage.derived_files import DerivedFiles
 from quorumlog.storage.errors import Damaged, OutOfLog
 from quorumlog.storage.fences import Fences, SealedFile
-from quorumlog.storage.files import File, opening_to_read
+from quorumlog.storage.files import File, opening_to_read, read_exactly
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log_options import LogOptions
 from quorumlog.storage.manifest import LogIdentity, Manifest
 from quorumlog.storage.opening import LogParts
 from quorumlog.storage.recovery import Recovery
 from quorumlog.storage.sealed_segments import SealedSegments
+from quorumlog.storage.sealed_view import SealedView
 from quorumlog.storage.segment import Segment, SegmentInfo, file_name, number_of
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.segment_sizes import SegmentSizes
 from quorumlog.storage.state import StateFile
-from quorumlog.storage.view import SealedView
 from quorumlog.storage.view_set import ViewSet
 
 
@@ -104,6 +105,14 @@ class LogReader:
     def size_of(self, base: int) -> int:
         """Return the bytes of a sealed segment's log file."""
         return self._sizes[base]
+
+    def overhead_of(self, base: int) -> int:
+        """Read the total size of a sealed segment's index, view and snapshot from the disk."""
+        size, directory = 0, self._directory
+        for suffix in ("index", "view", "state"):
+            with suppress(OSError):  # a missing or unreadable file must not stop retention
+                size += directory.files.open(directory.file(base, suffix), writable=False).size()
+        return size
 
     @property
     def segments(self) -> list[SegmentInfo]:
@@ -229,9 +238,15 @@ class LogReader:
 
         Raises Damaged or OutOfLog.
         """
-        segment = self._segment(base)
         try:
-            return segment.read_body(position, size)
+            if base >= self._active.base or self._sealed.if_open(base) is not None:
+                return self._segment(base).read_body(position, size)
+            # Opening the segment would load its index, which may be megabytes for one record.
+            self._number_of(self._bases, base)
+            self._fences.check(base, "log")
+            with self._reading_log(base):
+                file = self._directory.files.open(self._directory.file(base, "log"), writable=False)
+            return read_exactly(file, file_name(base, "log"), position, size)
         except Damaged as damage:
             self.report(damage)
             raise
@@ -247,11 +262,13 @@ class LogReader:
         return segment.store.file.pread_cached(size, position)
 
     def open_view(self, base: int) -> SealedView:
-        """Map a sealed segment's view. Raises Damaged."""
+        """Map a sealed segment's view. Raises Damaged, or OutOfLog if it was dropped."""
         self._fences.check(base, "view")
         try:
             return self._derived.open_view(base, self.report)
         except Damaged as damage:
+            if base < self.first_index:
+                raise OutOfLog(base, self.first_index, self.last_index) from damage
             self.report(damage)
             raise
 
@@ -411,19 +428,24 @@ class LogReader:
         return self._get_sealed(bases, number, active)
 
     def _get_sealed(self, bases: tuple[int, ...], number: int, active: ActiveSegment) -> Segment:
+        with self._reading_log(bases[number]):
+            return self._sealed.get(
+                bases, number, active, lambda: self._bases is bases and self._truncations % 2 == 0
+            )
+
+    @contextmanager
+    def _reading_log(self, base: int) -> Iterator[None]:
+        """Translate the errors of opening a sealed segment."""
         try:
-            with opening_to_read(file_name(bases[number], "log")):
-                return self._sealed.get(
-                    bases, number, active, lambda: self._bases is bases and self._truncations % 2 == 0
-                )
+            with opening_to_read(file_name(base, "log")):
+                yield
         except FileNotFoundError as error:
-            base = bases[number]
             if number_of(self._bases, base) is None:
                 raise OutOfLog(base, self.first_index, self.last_index) from error
             damage = Damaged(file_name(base, "log"), 0, base, "the file is missing")
             self.report(damage)
             raise damage from error
         except OSError as error:
-            damage = Damaged(file_name(bases[number], "log"), 0, None, f"cannot be read: {error}")
+            damage = Damaged(file_name(base, "log"), 0, None, f"cannot be read: {error}")
             self.report(damage)
             raise damage from error

@@ -7,12 +7,28 @@ Segments may be sealed, dropped, truncated or repaired meanwhile: the scrub skip
 from __future__ import annotations
 
 from collections.abc import Generator
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final, NamedTuple
 
-from quorumlog.storage.check import FileCheck, LogCheck, Steps
+from quorumlog.storage.check import FRAME_COST, FileCheck, LogCheck, Steps
 from quorumlog.storage.errors import Damaged, OutOfLog, Unreadable
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log_reader import LogReader
+
+
+class ScrubPosition(NamedTuple):
+    """The last archive file or segment that a walk has finished. Positions ascend during a walk."""
+
+    stage: int
+    number: int  # an archive file's sum, or a segment's base
+
+
+START: Final = ScrubPosition(0, 0)
+_ARCHIVE: Final = 1
+_SEGMENTS: Final = 2
+END: Final = ScrubPosition(3, 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,12 +42,14 @@ class ScrubProgress:
 
 
 class Scrub:
-    """One walk, from the oldest segment to the newest sealed one.
+    """One walk over the files that exist at its first step: the archive, then the segments, oldest first.
 
     `step` is called in one thread, whichever; `progress` and `is_done` in any.
     """
 
-    def __init__(self, log: LogReader) -> None:
+    def __init__(self, log: LogReader, after: ScrubPosition = START) -> None:
+        self.position = after
+        self.cost_left = 0  # an estimate for everything after `position`; known after the first step
         self.is_done = False
         self._log = log
         self._steps = self._walk()
@@ -55,18 +73,38 @@ class Scrub:
         return spent
 
     def _walk(self) -> Steps:
-        log = self._log
-        for base in log.bases[:-1]:
-            self._base = base
-            check = yield from self._check(SealedFile(base, "log"))
-            if check is not None:
-                self._bytes_done += check.size
-                yield from self._check(SealedFile(base, "index"), check.log)
-            yield from self._check(SealedFile(base, "view"))
-            yield from self._check(SealedFile(base, "state"))
-        yield from self._check(SealedFile(log.bases[-1], "state"))
-        for sum_ in sorted(log.archive.here):
-            yield from self._check(SealedFile(sum_, "data"))
+        left = sorted(each for each in self._costs().items() if each[0] > self.position)
+        self.cost_left = sum(cost for _, cost in left)
+        for position, cost in left:
+            if position.stage == _ARCHIVE:
+                yield from self._check(SealedFile(position.number, "data"))
+            else:
+                yield from self._check_segment(position.number)
+            self.position = position
+            self.cost_left -= cost
+        self.position = END
+
+    def _costs(self) -> dict[ScrubPosition, int]:
+        """Estimate the cost of each archive file and segment. Another thread may be changing the log."""
+        log, bases = self._log, self._log.bases
+        sizes: dict[int, int] = {}
+        for topic in list(log.archive.topics.values()):
+            sizes.update(zip(topic.all_files, topic.all_sizes, strict=True))
+        costs = {ScrubPosition(_ARCHIVE, each): sizes.get(each, 0) for each in list(log.archive.here)}
+        for base, next_base in pairwise(bases):
+            with suppress(KeyError):  # it was dropped
+                costs[ScrubPosition(_SEGMENTS, base)] = log.size_of(base) + (next_base - base) * FRAME_COST
+        costs[ScrubPosition(_SEGMENTS, bases[-1])] = 0  # the active segment's snapshot
+        return costs
+
+    def _check_segment(self, base: int) -> Steps:
+        self._base = base
+        check = yield from self._check(SealedFile(base, "log"))
+        if check is not None:
+            self._bytes_done += check.size
+            yield from self._check(SealedFile(base, "index"), check.log)
+        yield from self._check(SealedFile(base, "view"))
+        yield from self._check(SealedFile(base, "state"))
 
     def _check(
         self, file: SealedFile, log_check: LogCheck | None = None

@@ -13,12 +13,11 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple, TypeAlias, TypeVar
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple, TypeAlias
 
 from quorumlog.proto import batch_pb2
-from quorumlog.proto.checksum import Buffer, crc32c, masked
-from quorumlog.storage.errors import Damaged, UnknownVersion
+from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.format import (
     ROW_ENCRYPTED,
     SUM,
@@ -29,17 +28,20 @@ from quorumlog.storage.format import (
     VIEW_MAGIC,
     VIEW_ROW,
     VIEW_ROW_NUMBER,
-    VIEW_WITH_HOLES,
+    VIEW_TIMESTAMP,
+    VIEW_WITH_TIMESTAMPS,
     VIEW_WITHOUT_STATE,
 )
 
 PartitionKey: TypeAlias = tuple[int, int]  # topic id, partition
 
-_BODY_SIZE_COLUMN = 13  # of VIEW_ROW, in units of four bytes
-_BLOCK_ROWS = 128  # of a mapped file, that share a checksum in memory
-_BLOCK_BYTES = _BLOCK_ROWS * VIEW_ROW.size
+NO_TIMESTAMP = -(2**63)  # the largest timestamp of no records
+ANY_TIMESTAMP = 2**63 - 1  # stands for a largest timestamp that is unknown
 
-_Answer = TypeVar("_Answer")
+_TIMESTAMP_COLUMNS = 3, 4  # of VIEW_ROW, in units of eight bytes
+_SCAN_ROWS = 8_192  # their timestamps are scanned in about a millisecond
+_BODY_SIZE_COLUMN = 13  # of VIEW_ROW, in units of four bytes
+_SPAN_ROWS = 128  # a search by timestamp decodes so many rows
 
 
 class BatchRow(NamedTuple):
@@ -114,6 +116,14 @@ class BatchRow(NamedTuple):
         return self.base_offset + self.span
 
 
+class Span(NamedTuple):
+    """A range of offsets, with an upper bound of the timestamps in its rows."""
+
+    largest_ms: int
+    first: int
+    end: int
+
+
 class Tables:
     """One partition's part of a view: rows, and the row of every offset. Read alike wherever they stand."""
 
@@ -132,10 +142,8 @@ class Tables:
 
         If there are holes, it may be the first row after `offset`, or there may be none.
         """
-        if self.numbers is None:
-            number = bisect_right(range(len(self.rows) // VIEW_ROW.size), offset, key=self._end)
-        else:
-            number = self.numbers[offset - self.first_offset]
+        number = self._number_at(offset)
+        self._require_rows(number - 1, number + max_rows)
         end = min(len(self.rows), (number + max_rows) * VIEW_ROW.size)
         selected: list[BatchRow] = []
         room = max_bytes
@@ -148,6 +156,36 @@ class Tables:
         # A bisection is right if the rows on both sides of its result are.
         self._confirm(number - 1, number + len(selected))
         return selected
+
+    def spans(self, offset: int) -> list[Span]:
+        """Return the first blocks of rows from an offset on, with their largest timestamps."""
+        first = self._number_at(offset)
+        end = min(first + _SCAN_ROWS, len(self.rows) // VIEW_ROW.size)
+        self._require_rows(first - 1, end)
+        spans = []
+        for number in range(first, end, _SPAN_ROWS):
+            after = min(number + _SPAN_ROWS, end)
+            spans.append(Span(self._largest_ms(number, after), offset, self._end(after - 1)))
+            offset = spans[-1].end
+        self._confirm(first - 1, end)
+        return spans
+
+    def largest_ms(self) -> int:
+        """Return the largest timestamp in the rows. It works in steps, so that other threads can run."""
+        steps = range(0, len(self.rows) // VIEW_ROW.size, _SCAN_ROWS)
+        return max((self._largest_ms(each, each + _SCAN_ROWS) for each in steps), default=NO_TIMESTAMP)
+
+    def _largest_ms(self, first: int, end: int) -> int:
+        fields = memoryview(self.rows)[first * VIEW_ROW.size : end * VIEW_ROW.size].cast("q")
+        return max(max(fields[column :: VIEW_ROW.size // 8]) for column in _TIMESTAMP_COLUMNS)
+
+    def _number_at(self, offset: int) -> int:
+        if self.numbers is None:
+            return bisect_right(range(len(self.rows) // VIEW_ROW.size), offset, key=self._end)
+        return self.numbers[offset - self.first_offset]
+
+    def _require_rows(self, first: int, last: int) -> None:
+        """Make sure that using these rows causes no page fault."""
 
     def _confirm(self, first: int, last: int) -> None:
         """Raise Damaged if one of these rows has changed. Rows in memory do not."""
@@ -175,26 +213,9 @@ class Tables:
             else:
                 high = middle
         row = self.row(low) if low * VIEW_ROW.size < len(self.rows) else None
+        self._require_rows(low - 1, low)
         self._confirm(low - 1, low)
         return row
-
-
-class _MappedTables(Tables):
-    """Tables in a file. The kernel may read a page again at any time, so each use checks its rows again."""
-
-    __slots__ = ("_place", "_sums")
-
-    def __init__(self, tables: Tables, verified_rows: bytes, place: tuple[str, int]) -> None:
-        """`place`: name of the file, and position in it."""
-        super().__init__(tables.first_offset, tables.rows, tables.numbers)
-        self._place = place
-        starts = range(0, len(verified_rows), _BLOCK_BYTES)
-        self._sums = array("I", [crc32c(verified_rows[start : start + _BLOCK_BYTES]) for start in starts])
-
-    def _confirm(self, first: int, last: int) -> None:
-        for block in range(max(first, 0) // _BLOCK_ROWS, min(last // _BLOCK_ROWS + 1, len(self._sums))):
-            actual = crc32c(self.rows[block * _BLOCK_BYTES : (block + 1) * _BLOCK_BYTES])
-            _require(actual == self._sums[block], *self._place, "tables: changed since they were verified")
 
 
 class ActiveView:
@@ -213,6 +234,7 @@ class ActiveView:
         self._tables: dict[PartitionKey, Tables] = {}  # made when a partition gets its first row
         self._is_empty = True
         self.is_before_state = True  # the next segment begins with one
+        self.has_timestamps = False  # in its file
 
     def following(self, base: int) -> ActiveView:
         """Return the empty view of the segment after this one, which begins at `base`."""
@@ -279,6 +301,10 @@ class ActiveView:
         tables = self._tables.get((topic_id, partition))
         return tables.at_time(append_time_ms) if tables else None
 
+    def spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
+        """See Tables.spans. The offset must be in this view."""
+        return self._tables[topic_id, partition].spans(offset)
+
     def body_bytes(self, topic_id: int, partition: int) -> int:
         """Return the size of the partition's bodies in this segment."""
         tables = self._tables.get((topic_id, partition))
@@ -288,6 +314,7 @@ class ActiveView:
         """Return the bytes of the file; `next_base` is the base of the segment that follows."""
         parts = [(key, self._next_offsets[key], self._tables.get(key)) for key in sorted(self._next_offsets)]
         flags = 0 if self.is_before_state else VIEW_WITHOUT_STATE
+        flags |= VIEW_WITH_TIMESTAMPS if self.has_timestamps else 0
         times = self.first_append_time_ms, self.last_append_time_ms
         return encode_view((self.base, next_base), times, flags, parts)
 
@@ -313,7 +340,9 @@ def encode_view(
     `bases`: of the segment and of the next one; `times`: of the first and of the last append. `parts`: each
     partition, ascending, with its next offset, and its tables if it has rows.
     """
-    position = VIEW_HEADER_BYTES + VIEW_DIRECTORY.size * len(parts)
+    largest = (tables.largest_ms() if tables else NO_TIMESTAMP for _, _, tables in parts)
+    timestamps = b"".join(map(VIEW_TIMESTAMP.pack, largest)) if flags & VIEW_WITH_TIMESTAMPS else b""
+    position = VIEW_HEADER_BYTES + VIEW_DIRECTORY.size * len(parts) + len(timestamps)
     directory = []
     pieces: list[bytes] = []
     for key, next_offset, tables in parts:
@@ -344,183 +373,6 @@ def encode_view(
         position,
         len(parts),
         crc32c(directory_bytes),
-        0,
+        crc32c(timestamps),
     )
-    return b"".join([header, SUM.pack(masked(crc32c(header))), directory_bytes, *pieces])
-
-
-class ViewHeader(NamedTuple):
-    """The header of a view's file."""
-
-    base: int
-    next_base: int
-    first_append_time_ms: int
-    last_append_time_ms: int
-    partitions: int
-    directory_crc: int
-    flags: int
-
-    @classmethod
-    def decode(cls, data: Buffer, size: int, name: str) -> ViewHeader:
-        """Read the first bytes of a file of that name and size. Raises Damaged or UnknownVersion."""
-        found = min(size, len(data))
-        _require(found >= VIEW_HEADER_BYTES, name, 0, f"size: at least {VIEW_HEADER_BYTES}, got {found}")
-        magic, version, flags, _, base, next_base, first, last, stated, count, crc, _ = (
-            VIEW_HEADER.unpack_from(data)
-        )
-        _require(magic == VIEW_MAGIC, name, 0, f"magic: expected {VIEW_MAGIC!r}, got {magic!r}")
-        (header_sum,) = SUM.unpack_from(data, VIEW_HEADER.size)
-        actual = masked(crc32c(data[: VIEW_HEADER.size]))
-        _require(header_sum == actual, name, 0, f"header crc: {header_sum:#010x} stated, got {actual:#010x}")
-        if version != VERSION:
-            raise UnknownVersion(f"{name}: version: expected {VERSION}, got {version}")
-        _require(stated == size, name, 0, f"size: {stated} stated, got {size}")
-        return cls(base, next_base, first, last, count, crc, flags)
-
-    def check_directory(self, directory: Buffer, name: str) -> None:
-        """Check the directory, which follows. Raises Damaged."""
-        crc, actual = self.directory_crc, crc32c(directory)
-        reason = f"directory crc: {crc:#010x} stated, got {actual:#010x}"
-        _require(crc == actual, name, VIEW_HEADER_BYTES, reason)
-
-
-def _require(holds: bool, name: str, position: int, reason: str) -> None:
-    if not holds:
-        raise Damaged(name, position, None, reason)
-
-
-class SealedView:
-    """The view of a sealed segment, mapped from its file. Checksums are verified before any content is used.
-
-    The header and the directory are verified when it is opened, and kept in memory: retention decides by them
-    what all nodes drop. A partition's tables are verified when they are first read, and rows at each use.
-    """
-
-    def __init__(self, data: memoryview, name: str, report: Callable[[Damaged], None] | None = None) -> None:
-        """Read the file's bytes; `name` is its name. Raises Damaged or UnknownVersion.
-
-        `report` gets damage that is found later.
-        """
-        self._report = report
-        self._data = data.toreadonly()
-        self._name = name
-        self._tables: dict[int, Tables] = {}  # verified, by position in the directory
-        self._read_header()
-
-    def _read_header(self) -> None:
-        header = ViewHeader.decode(self._data[:VIEW_HEADER_BYTES], len(self._data), self._name)
-        end = VIEW_HEADER_BYTES + header.partitions * VIEW_DIRECTORY.size
-        size = len(self._data)
-        _require(end <= size, self._name, VIEW_HEADER_BYTES, f"directory: ends at {end} of {size}")
-        self._directory = bytes(self._data[VIEW_HEADER_BYTES:end])
-        header.check_directory(self._directory, self._name)
-        self.base = header.base
-        self.next_base = header.next_base
-        self.first_append_time_ms = header.first_append_time_ms
-        self.last_append_time_ms = header.last_append_time_ms
-        self._count = header.partitions
-        self.is_before_state = not header.flags & VIEW_WITHOUT_STATE
-        self._has_holes = bool(header.flags & VIEW_WITH_HOLES)
-
-    @property
-    def size_bytes(self) -> int:
-        """The size of the file."""
-        return len(self._data)
-
-    def partitions(self) -> Iterator[tuple[PartitionKey, int]]:
-        """Yield each partition that existed with its next offset, ascending."""
-        for slot in range(self._count):
-            topic_id, partition, _, _, next_offset, _, _, _ = self._entry(slot)
-            yield (topic_id, partition), next_offset
-
-    def ends(self) -> Iterator[tuple[PartitionKey, int, int]]:
-        """Yield each partition with records here, the offset after them, and their size. Raises Damaged."""
-        for slot in range(self._count):
-            topic_id, partition, rows, _, next_offset, _, _, size = self._entry(slot)
-            if rows:
-                yield (topic_id, partition), next_offset, size or self._ask(slot, Tables.body_bytes)
-
-    def first_offset(self, topic_id: int, partition: int) -> int | None:
-        """Return where the partition's part in this segment begins; None if it did not exist."""
-        slot = self._find(topic_id, partition)
-        return None if slot is None else self._entry(slot)[3]
-
-    def next_offset(self, topic_id: int, partition: int) -> int | None:
-        """Return the offset after the partition's last record here; None if it did not exist."""
-        slot = self._find(topic_id, partition)
-        return None if slot is None else self._entry(slot)[4]
-
-    def rows(
-        self, topic_id: int, partition: int, offset: int, max_bytes: int, max_rows: int
-    ) -> list[BatchRow]:
-        """Return the batches from the one that holds `offset` on; none if it is not in this view.
-
-        `max_bytes` limits the bodies together, but at least one batch is returned. Raises Damaged.
-        """
-        slot = self._find(topic_id, partition)
-        if slot is None:
-            return []
-        entry = self._entry(slot)
-        if not entry[3] <= offset < entry[4]:
-            return []
-
-        def select(tables: Tables) -> list[BatchRow]:
-            found = tables.select(offset, max_bytes, max_rows)
-            if not self._has_holes and not (found and found[0].base_offset <= offset < found[0].next_offset):
-                raise Damaged(self._name, entry[5], None, f"tables: no row for offset {offset}")
-            return found
-
-        return self._ask(slot, select)
-
-    def row_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> BatchRow | None:
-        """Return the first batch appended at that time or later. Raises Damaged."""
-        slot = self._find(topic_id, partition)
-        return None if slot is None else self._ask(slot, lambda tables: tables.at_time(append_time_ms))
-
-    def body_bytes(self, topic_id: int, partition: int) -> int:
-        """Return the size of the partition's bodies in this segment. Raises Damaged."""
-        slot = self._find(topic_id, partition)
-        if slot is None:
-            return 0
-        return self._entry(slot)[7] or self._ask(slot, Tables.body_bytes)
-
-    def _entry(self, slot: int) -> tuple[int, int, int, int, int, int, int, int]:
-        """Topic id, partition, rows, first and next offset, position and crc of the tables, body bytes."""
-        return VIEW_DIRECTORY.unpack_from(self._directory, slot * VIEW_DIRECTORY.size)
-
-    def _find(self, topic_id: int, partition: int) -> int | None:
-        low, high = 0, self._count
-        while low < high:
-            middle = (low + high) // 2
-            if self._entry(middle)[:2] < (topic_id, partition):
-                low = middle + 1
-            else:
-                high = middle
-        return low if low < self._count and self._entry(low)[:2] == (topic_id, partition) else None
-
-    def _ask(self, slot: int, question: Callable[[Tables], _Answer]) -> _Answer:
-        """Read a partition's tables, and report damage."""
-        try:
-            if slot not in self._tables:
-                self._tables[slot] = self._verified_tables(slot)
-            return question(self._tables[slot])
-        except Damaged as damage:
-            if self._report is not None:
-                self._report(damage)
-            raise
-
-    def _verified_tables(self, slot: int) -> Tables:
-        _, _, count, first_offset, next_offset, position, crc, _ = self._entry(slot)
-        rows_end = position + count * VIEW_ROW.size
-        end = rows_end
-        if not self._has_holes:
-            end += (next_offset - first_offset) * VIEW_ROW_NUMBER.size
-        size = len(self._data)
-        fits = position <= rows_end <= end <= size
-        _require(fits, self._name, position, f"tables: {position} to {rows_end} to {end} of {size}")
-        rows, numbers = self._data[position:rows_end], self._data[rows_end:end]
-        copied = bytes(rows)
-        actual = crc32c(numbers, crc32c(copied))
-        _require(crc == actual, self._name, position, f"tables crc: {crc:#010x} stated, got {actual:#010x}")
-        tables = Tables(first_offset, rows, None if self._has_holes else numbers.cast("I"))
-        return _MappedTables(tables, copied, (self._name, position))
+    return b"".join([header, SUM.pack(masked(crc32c(header))), directory_bytes, timestamps, *pieces])

@@ -3,27 +3,32 @@
 Older records of some topics are read from the archive, even if their segments are still here.
 
 The newest segment's view is in memory; so are those of finished segments until their files are durable. All
-others are mapped from their files on first use. Offsets rise from segment to segment, so bisection finds the
-segment of an offset; within a segment, its place is computed.
+others are mapped from their files on first use. The catalogue names the file of an offset or a time; within a
+segment, a batch's place is computed. Every lookup may raise Cold: see loader.py.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterator
+from functools import partial
 from itertools import islice, pairwise
 from typing import Protocol, TypeAlias
 
 from quorumlog.proto.invariants import checked
 from quorumlog.storage.archive.archive import Archive
 from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.catalogue.extents import Extents
+from quorumlog.storage.catalogue.segments import SegmentCatalogue
 from quorumlog.storage.errors import Damaged, NotHere
-from quorumlog.storage.rewinds import Rewinds, rewound
-from quorumlog.storage.view import ActiveView, BatchRow, PartitionKey, SealedView
+from quorumlog.storage.loader import Cold
+from quorumlog.storage.rewinds import Rewinds, rewound, rewound_ms
+from quorumlog.storage.sealed_view import SealedView
+from quorumlog.storage.view import ANY_TIMESTAMP, NO_TIMESTAMP, ActiveView, BatchRow, PartitionKey, Span
 
-# Maps kept: enough for a bisection over very many segments and for some consumers far behind.
-OPEN_VIEWS = 64
+OPEN_VIEWS = 64  # maps that are kept, for consumers that lag
+_READS_MAX = 16  # a selection ends after so many waits for the disk: about 8 cold views
 
 # What holds the batch: a segment, by its base, or an archive file.
 Located: TypeAlias = tuple[int | BatchFile, BatchRow]
@@ -44,25 +49,6 @@ class ViewSource(Protocol):
         """Map a sealed segment's view. Raises Damaged."""
 
 
-class _Readable:
-    """The bases of all readable segments, ascending: those on disk, then those in memory.
-
-    It makes no list, since every read of old records asks, however many segments there are.
-    """
-
-    def __init__(self, on_disk: tuple[int, ...], in_memory: Iterable[int]) -> None:
-        self._on_disk = on_disk
-        self._in_memory = tuple(in_memory)  # a few
-        self._on_disk_count = bisect_left(on_disk, self._in_memory[0])
-
-    def __len__(self) -> int:
-        return self._on_disk_count + len(self._in_memory)
-
-    def __getitem__(self, number: int) -> int:
-        in_memory = number - self._on_disk_count
-        return self._on_disk[number] if in_memory < 0 else self._in_memory[in_memory]
-
-
 @checked
 class ViewSet:
     """All applied entries, readable by offset. Used by one thread.
@@ -77,6 +63,9 @@ class ViewSet:
         self._source = source
         self._in_memory: dict[int, ActiveView] = {}  # by base, ascending; the last one is the active
         self._open: OrderedDict[int, SealedView] = OrderedDict()
+        self._repairs = 0  # part of a read's key: a view that was opened before its repair is not kept
+        self.loader = source.archive.loader
+        self.catalogue = SegmentCatalogue(source.open_view, self.loader)
 
     def _check(self) -> None:
         bases = list(self._in_memory)
@@ -101,6 +90,7 @@ class ViewSet:
         """All segments were replaced; `begin` comes next."""
         self._in_memory.clear()
         self._open.clear()
+        self.catalogue.clear()
 
     def begin(self, view: ActiveView) -> None:
         """Make `view` the active one; the one before stays readable until `sealed`.
@@ -109,6 +99,7 @@ class ViewSet:
         """
         if self._in_memory and view.base <= self.active.base:
             self._in_memory.clear()
+            self.catalogue.clear()
         self._in_memory[view.base] = view
 
     def sealed(self, base: int) -> None:
@@ -121,15 +112,25 @@ class ViewSet:
         """The segments before `base` are dropped: a map would keep their files' space."""
         for each in [each for each in self._open if each < base]:
             del self._open[each]
+        self.catalogue.forget_before(base)
 
     def forget(self, base: int) -> None:
         """The view of segment `base` has been replaced: a map would show the old one."""
         self._open.pop(base, None)
+        self._repairs += 1
+        self.catalogue.repaired(base)
+
+    def load_catalogue(self) -> None:
+        """Add all sealed segments to the catalogue. Raises Unreadable."""
+        self.catalogue.load(self._source.bases, self._sealed_count(), lambda: False)
 
     def offset_at_segment(self, topic_id: int, partition: int, base: int) -> int:
         """Return where a partition continues in the segments from `base` on. Raises Damaged."""
-        bases = self._bases()
-        return self._view(bases[bisect_left(bases, base)]).first_offset(topic_id, partition) or 0
+        bases = self._source.bases
+        if (number := bisect_left(bases, base)) < self._sealed_count():
+            return self._view(bases[number]).first_offset(topic_id, partition) or 0
+        view = self._in_memory[min(each for each in self._in_memory if each >= base)]
+        return view.first_offset(topic_id, partition) or 0
 
     def earliest_offset(self, topic_id: int, partition: int) -> int:
         """Return the first offset whose bytes are kept here. Raises Damaged, NotHere."""
@@ -139,7 +140,7 @@ class ViewSet:
 
     def first_logged_offset(self, topic_id: int, partition: int) -> int:
         """Return where a partition begins in the oldest segment that is here. Raises Damaged."""
-        return self._view(self._bases()[0]).first_offset(topic_id, partition) or 0
+        return self.offset_at_segment(topic_id, partition, 0)
 
     def next_offset(self, topic_id: int, partition: int) -> int | None:
         """Return the offset that the partition's next record gets; None if it does not exist."""
@@ -173,15 +174,18 @@ class ViewSet:
             if found:
                 return [each for each in found if end_offset is None or each[1].base_offset < end_offset]
             offset = archive.end(topic_id, partition)
-        if topic_id in archive.topics:
-            self._check_joined(topic_id, partition, offset)
         located: list[Located] = []
         room = max_bytes
         while len(located) < max_rows:
-            base = self._segment_of(topic_id, partition, offset)
-            if base is None:
-                break
-            rows = self._view(base).rows(topic_id, partition, offset, room, max_rows - len(located))
+            try:
+                view = self._segment_at(key, offset)
+                if view is None:
+                    break
+                base, rows = view.base, view.rows(topic_id, partition, offset, room, max_rows - len(located))
+            except Cold:
+                if located and self.loader.reads >= _READS_MAX:
+                    break
+                raise
             # Of a further segment, too, a view returns at least one batch: it must fit here.
             if not rows or (located and rows[0].body_size > room):
                 break
@@ -191,6 +195,8 @@ class ViewSet:
             offset = rows[-1].next_offset
             if room <= 0 or (end_offset is not None and offset >= end_offset):
                 break
+        if not located and topic_id in archive.topics:
+            self._check_joined(topic_id, partition, offset)
         if end_offset is None:
             return located
         return [each for each in located if each[1].base_offset < end_offset]
@@ -207,109 +213,164 @@ class ViewSet:
 
     def is_archived(self, topic_id: int, partition: int, offset: int) -> bool:
         """Is the offset read from the archive, which may have left its record out?"""
-        return topic_id in self._source.archive.topics and offset < self._archive_end(topic_id, partition)
+        return (
+            topic_id in self._source.archive.topics
+            and offset < (self.active.first_offset(topic_id, partition) or 0)
+            and offset < self._archive_end(topic_id, partition)
+        )
 
     def _archive_end(self, topic_id: int, partition: int) -> int:
-        """Ask the log if the last archive file is damaged: newer records do not depend on that file."""
+        """Ask the log if an archive file is corrupt or missing: newer records do not depend on that file."""
         archive = self._source.archive
         try:
             return archive.end(topic_id, partition)
-        except Damaged:
-            return self.offset_at_segment(topic_id, partition, archive.topics[topic_id].next_base)
+        except (Damaged, NotHere):
+            archived = archive.topics[topic_id]
+            compacted = archived.progress.ends[partition : partition + 1] if archived.progress else ()
+            return max((self.offset_at_segment(topic_id, partition, archived.next_base), *compacted))
 
-    def segment_share(self, topic_id: int, partition: int, offset: int) -> tuple[int, int]:
-        """Return the size of a partition's bodies in the segment with `offset`, and the offset behind them.
+    # Sizes count body bytes by whole files: an extent is retained until the start offset has passed it.
 
-        Raises Damaged.
+    def sizes(self, topic_id: int, partition: int, start: int) -> tuple[int, int]:
+        """Return a partition's retained bytes, and the others that are on disk. Raises Damaged, NotHere."""
+        self._require_all(topic_id)
+        tiers = self._tiers((topic_id, partition), start)
+        retained = sum(extents.size_from(first) for extents, first in tiers)
+        stored = sum(extents.size_from(0) for extents, _ in tiers[1:])
+        if topic_id in self.archive.topics:
+            stored += self.archive.files_of(topic_id).partition(partition)[1]
+        return retained, stored - retained
+
+    def start_keeping(self, topic_id: int, partition: int, start: int, size: int) -> int:
+        """Return the highest start offset that retains `size` bytes. Unreadable files count as empty."""
+        for extents, first in reversed(self._tiers((topic_id, partition), start)):
+            if (retained := extents.size_from(first)) >= size:
+                return max(first, extents.start_keeping(size))
+            size -= retained
+        return start
+
+    def offset_at_time(
+        self, topic_id: int, partition: int, append_time_ms: int, start: int = 0
+    ) -> tuple[int, int] | None:
+        """Return base offset and append time of the first batch from `start` on with at least that time.
+
+        Raises Damaged, NotHere.
         """
-        if self.is_archived(topic_id, partition, offset):
-            return self._source.archive.share(topic_id, partition, offset)
-        base = self._segment_of(topic_id, partition, offset)
-        if base is None:
-            return 0, offset
-        view = self._view(base)
-        return view.body_bytes(topic_id, partition), view.next_offset(topic_id, partition) or 0
+        key, offset = (topic_id, partition), start
+        while view := self._view_at(key, offset := self._skip_older(key, offset, append_time_ms)):
+            row = view.row_at_time(topic_id, partition, append_time_ms)
+            if row is not None and row.next_offset <= offset:
+                row = next(iter(view.rows(topic_id, partition, offset, 0, 1)), None)
+            if row is not None and (time_ms := rewound(self.rewinds, row).append_time_ms) >= append_time_ms:
+                return row.base_offset, time_ms
+            offset = view.next_offset(topic_id, partition) or 0
+        return None
 
-    def offset_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> tuple[int, int] | None:
-        """Return offset and append time of the first batch appended at that time or later. Raises Damaged."""
-        if self.rewinds:
-            return self._bisect_offsets(topic_id, partition, append_time_ms)
-        archive = self._source.archive
-        row = archive.row_at_time(topic_id, partition, append_time_ms)
-        if row is None:
-            row = self._logged_at_time(topic_id, partition, append_time_ms)
-            archived_end = archive.end(topic_id, partition)
-            if row is not None and row.base_offset < archived_end:  # it was taken out: the next one counts
-                located = self.rows(topic_id, partition, archived_end, 0, 1)
-                row = located[0][1] if located else None
-        return None if row is None else (row.base_offset, row.append_time_ms)
+    def _skip_older(self, key: PartitionKey, offset: int, time_ms: int) -> int:
+        """Advance an offset past the files that have only batches from before a time."""
+        if self.is_archived(*key, offset):
+            files = self.archive.files_of(key[0])
 
-    def _bisect_offsets(self, topic_id: int, partition: int, append_time_ms: int) -> tuple[int, int] | None:
-        """As `offset_at_time`, and slower. After a rewind the times in the files no longer ascend."""
-        low, high = self.earliest_offset(topic_id, partition), self.next_offset(topic_id, partition) or 0
-        found = None
-        while low < high:
-            middle = (low + high) // 2
-            row = next((row for _, row in self.rows(topic_id, partition, middle, 0, 1)), None)
-            if row is not None and row.append_time_ms < append_time_ms:
-                low = row.next_offset
-            else:
-                found, high = row or found, middle
-        return None if found is None else (found.base_offset, found.append_time_ms)
+            def last_ms(file: int) -> int:
+                summary = files.summaries[file]
+                if not summary.sizes[key[1]]:  # it only marks a gap, and says nothing about earlier files
+                    return ANY_TIMESTAMP
+                return rewound_ms(self.rewinds, summary.next_base - 1, summary.last_append_time_ms)
 
-    def _logged_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> BatchRow | None:
-        bases = self._bases()
-        number = self._first_ending_at(bases, append_time_ms)
-        if number is None:
-            return None
-        view = self._view(bases[number])
-        row = view.row_at_time(topic_id, partition, append_time_ms)
-        if row is None:
-            # Nothing of the partition is there so late, so its next batch, wherever it is, is the one.
-            following = self.rows(topic_id, partition, view.next_offset(topic_id, partition) or 0, 0, 1)
-            row = following[0][1] if following else None
-        return row
+            offset = files.partition(key[1])[0].skip_older(offset, time_ms, last_ms)
+        extents, times = self._logged(key, offset), self.catalogue.times
+        return extents.skip_older(
+            offset, time_ms, lambda base: rewound_ms(self.rewinds, base, times[base].last_append_time_ms)
+        )
 
-    def _bases(self) -> _Readable:
-        return _Readable(self._source.bases, self._in_memory)
+    # Record timestamps are in no order, so a search narrows spans: first files, then blocks of rows.
 
-    def _segment_of(self, topic_id: int, partition: int, offset: int) -> int | None:
-        """Return the base of the segment that holds an offset; None if none does."""
-        first = self.active.first_offset(topic_id, partition)
-        if first is None or offset >= first:
-            return self.active.base if first is not None else None
-        bases = self._bases()
-        low, high = 0, len(bases) - 1
-        while low < high:
-            middle = (low + high) // 2
-            # A partition that did not exist yet comes after: every offset of it does.
-            if (self._view(bases[middle]).next_offset(topic_id, partition) or 0) <= offset:
-                low = middle + 1
-            else:
-                high = middle
-        return bases[low]
+    def file_spans(self, topic_id: int, partition: int, offset: int, timestamp_ms: int) -> Iterator[Span]:
+        """Yield the files from an offset on that may have this timestamp or a larger one. Use it at once."""
+        self._require_all(topic_id)
+        for extents, first in self._tiers((topic_id, partition), offset, with_sizes=False):
+            yield from extents.spans(first, timestamp_ms)
 
-    def _first_ending_at(self, bases: _Readable, append_time_ms: int) -> int | None:
-        """Return the number of the first segment whose last batch is of that time or later."""
-        low, high = 0, len(bases)
-        while low < high:
-            middle = probe = (low + high) // 2
-            # A segment without batches has no time: look at the one before.
-            while probe > low and not self._view(bases[probe]).last_append_time_ms:
-                probe -= 1
-            if self._view(bases[probe]).last_append_time_ms < append_time_ms:
-                low = middle + 1
-            else:
-                high = probe
-        return low if low < len(bases) else None
+    def block_spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
+        """Return the next blocks of rows from an offset on; none at the end. Raises Damaged, NotHere."""
+        key = topic_id, partition
+        if (view := self._view_at(key, offset)) is None:
+            return []
+        spans = view.spans(*key, max(offset, view.first_offset(*key) or 0))
+        return spans or [Span(NO_TIMESTAMP, offset, view.next_offset(*key) or 0)]
 
-    def _view(self, base: int) -> ActiveView | SealedView:
-        in_memory = self._in_memory.get(base)
-        if in_memory is not None:
-            return in_memory
+    def refine(self, topic_id: int, partition: int, start: int, span: Span) -> None:
+        """Remember the result of scanning a file's span: older files do not store their largest timestamp."""
+        for extents, first in self._tiers((topic_id, partition), start, with_sizes=False):
+            if span.end > first:
+                extents.refine(span, first)
+
+    def _tiers(self, key: PartitionKey, offset: int, *, with_sizes: bool = True) -> list[tuple[Extents, int]]:
+        """Return the extents in the archive, in sealed segments and in memory, each with its first offset."""
+        archived, logged, in_memory = Extents(), self._logged(key, 0), Extents()
+        if key[0] in self.archive.topics:
+            archived, _ = self.archive.files_of(key[0]).partition(key[1])
+        for base, view in self._in_memory.items():
+            if (end := view.next_offset(*key)) and end != view.first_offset(*key):
+                in_memory.append(base, end, view.body_bytes(*key) if with_sizes else 0, ANY_TIMESTAMP)
+        logged_from = max(offset, self._archive_end(*key), *archived.ends[-1:])
+        sealed_end = next(iter(self._in_memory.values())).first_offset(*key) or 0
+        return [(archived, offset), (logged, logged_from), (in_memory, max(logged_from, sealed_end))]
+
+    def _require_all(self, topic_id: int) -> None:
+        """Raise Damaged or NotHere if the catalogue lacks a file that may have records of the topic."""
+        self.load_catalogue()
+        if (archived := self.archive.topics.get(topic_id)) is not None:
+            self.archive.require_all(topic_id)
+        self._require_segments(archived.next_base if archived else 0, self.active.base)
+
+    def _require_segments(self, first_base: int, end_base: int) -> None:
+        for base, damage in self.catalogue.holes.items():
+            if first_base <= base < end_base:
+                raise Damaged(damage.file, damage.position, damage.entry, damage.reason)
+
+    def _sealed_count(self) -> int:
+        return bisect_left(self._source.bases, next(iter(self._in_memory), 0))
+
+    def _logged(self, key: PartitionKey, offset: int) -> Extents:
+        """Return a partition's extents in sealed segments, at least those from an offset on."""
+
+        def is_enough() -> bool:
+            ends = self.catalogue.extents(key).ends
+            return bool(ends) and ends[0] <= offset
+
+        self.catalogue.load(self._source.bases, self._sealed_count(), is_enough)
+        return self.catalogue.extents(key)
+
+    def _view_at(self, key: PartitionKey, offset: int) -> ActiveView | SealedView | None:
+        if self.is_archived(*key, offset) and (file := self.archive.file_at(*key, offset)):
+            return file.view
+        view = self._segment_at(key, offset)
+        if key[0] in self.archive.topics and ((view or self.active).first_offset(*key) or 0) > offset:
+            self._check_joined(*key, offset)
+        return view
+
+    def _segment_at(self, key: PartitionKey, offset: int) -> ActiveView | SealedView | None:
+        """Return the view of the first segment with records of a partition at or after an offset."""
+        found: ActiveView | SealedView | None = None
+        for view in reversed(self._in_memory.values()):
+            first = view.first_offset(*key) or 0
+            if (view.next_offset(*key) or 0) > max(first, offset):
+                found = view
+            if first <= offset:
+                return found
+        if (base := self._logged(key, offset).file_at(offset)) is not None:
+            found = self._view(base)
+        if self.catalogue.holes and (found is None or (found.first_offset(*key) or 0) > offset):
+            self._require_segments(0, (found or self.active).base)
+        return found
+
+    def _view(self, base: int) -> SealedView:
         view = self._open.get(base)
         if view is None:
-            view = self._open[base] = self._source.open_view(base)
+            read = partial(self._source.open_view, base)
+            view = self._open[base] = self.loader.load(("view", base, self._repairs), read)
+            view.loader = self.loader
             while len(self._open) > self.archive.directory.files.cache_limit(OPEN_VIEWS):
                 self._open.popitem(last=False)
         else:

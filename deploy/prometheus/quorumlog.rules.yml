@@ -108,6 +108,15 @@ groups:
           summary: The encryption key is due for rotation
           description: It has used a quarter of the encryptions that are safe with one key.
           runbook: 'docs/runbooks.md#quorumlogkeyrotationdue'
+      - alert: QuorumlogTableNearlyFull
+        expr: 'max by (cluster) (quorumlog_alarm{alarm="table_nearly_full"}) == 1'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A table of the cluster''s state is 80% full'
+          description: 'New entries are refused at its limit. `quorumlog doctor` names the table.'
+          runbook: 'docs/runbooks.md#quorumlogtablenearlyfull'
       - alert: QuorumlogLogTimeAhead
         expr: 'max by (cluster) (quorumlog_alarm{alarm="log_time_ahead"}) == 1'
         for: 5m
@@ -207,6 +216,15 @@ groups:
           summary: '{{ $labels.instance }} cannot repair its data'
           description: '{{ $value }} damaged files have no good copy on any node that it reaches.'
           runbook: 'docs/runbooks.md#quorumlogdamagestays'
+      - alert: QuorumlogScrubBehind
+        expr: 'quorumlog_scrub_overdue_seconds > 0'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} verifies its files too slowly'
+          description: 'No scrub has completed for 1.2 times log.scrub_period, so corruption can go unnoticed for longer.'
+          runbook: 'docs/runbooks.md#quorumlogscrubbehind'
       - alert: QuorumlogOverloaded
         expr: 'quorumlog_alarm{alarm="overloaded"} == 1'
         for: 5m

@@ -84,6 +84,14 @@ tests:
       - {eval_time: 5m, expr: *firing}
       - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogKeyRotationDue", cluster="orders"}', value: 1}]}
       - {eval_time: 16m, expr: *firing}
+  - name: QuorumlogTableNearlyFull
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_alarm{cluster="orders", instance="n1", alarm="table_nearly_full"}', values: '0x4 1x9 0x9'}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogTableNearlyFull", cluster="orders"}', value: 1}]}
+      - {eval_time: 16m, expr: *firing}
   - name: QuorumlogLogTimeAhead
     interval: 1m
     input_series:
@@ -177,6 +185,13 @@ tests:
       - {eval_time: 14m, expr: *firing}
       - {eval_time: 16m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogDamageStays", cluster="orders", instance="n1"}', value: 1}]}
       - {eval_time: 21m, expr: *firing}
+  - name: QuorumlogScrubBehind
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_scrub_overdue_seconds{cluster="orders", instance="n1"}', values: '0x4 60+60x70'}
+    promql_expr_test:
+      - {eval_time: 60m, expr: *firing}
+      - {eval_time: 70m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogScrubBehind", cluster="orders", instance="n1"}', value: 1}]}
   - name: QuorumlogOverloaded
     interval: 1m
     input_series:

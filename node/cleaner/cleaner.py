@@ -14,6 +14,7 @@ from typing import Final
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import Facts
+from quorumlog.node.cleaner.lag import Lag
 from quorumlog.node.cleaner.plan import Plan, Rewrite
 from quorumlog.node.cleaner.rewriter import Rewriter, run_each
 from quorumlog.node.cleaner.survey import Survey
@@ -71,13 +72,13 @@ class _Term:
         self._loop = asyncio.get_running_loop()
         self._woken = asyncio.Event()  # something has changed that allows the next step
         self._pause_s = 0.0
-        self._limits_at = 0.0  # when to look at limits again
         self._round: asyncio.Task[None] | None = None
         self._busy: frozenset[int] = frozenset()  # the topics of that round
         self._compacted_at = self._moved_at = 0
         self._failures: dict[int, tuple[str, float]] = {}  # by topic id: why, and when to try again
         self._blocked: tuple[float, float] | None = None  # for how long, and as of when
         self._alarm = ""
+        self._lag = Lag()
 
     def stop(self) -> None:
         if self._round is not None:
@@ -105,6 +106,8 @@ class _Term:
 
     async def _pass(self) -> list[str]:
         """Return what blocks the cleaner."""
+        if self._config.clean_bytes_per_s and not self._busy:
+            await self._rewriter.abandon_unpublished()
         facts = await self._look()
         if self._is_outdated(facts):
             return []
@@ -112,6 +115,10 @@ class _Term:
         plan = planner.plan(facts)
         self._pause_s += _SHARE * (self._loop.time() - began_s)
         blockers = [*plan.blockers, *self._survey.problems, *(why for why, _ in self._failures.values())]
+        blockers += self._rewriter.problems
+        blockers += self._raft_group.backup_leases.problems
+        is_paused = facts.why_no_rewrites or facts.is_backing_up
+        blockers += self._lag.problems(0 if is_paused else plan.due_bytes, began_s)
         if plan.drop is not None and not self._consensus.may_start_at(plan.drop.base):
             blockers.append("segments wait until a majority has synced, and this node has all archive files")
             plan.drop = None
@@ -142,7 +149,8 @@ class _Term:
         if plan.drop is not None and refusals[0] is None:
             self._woken.set()
         await self._rewriter.rewrite(list(plan.releases.values()))
-        if plan.rewrites:
+        refused = (each for each, refusal in zip(operations, refusals, strict=True) if refusal is not None)
+        if plan.rewrites and not any(each.HasField("move_starts") for each in refused):
             self._busy = frozenset(each.topic.topic_id for each in plan.rewrites)
             self._round = self._loop.create_task(self._rewrite(plan))
         if plan.rolls:
@@ -154,11 +162,9 @@ class _Term:
         facts = await self._survey.look(self._config.retention.agreed(self._machine.log_limits))
         looked_s = self._loop.time()
         self._pause_s = _SHARE * (looked_s - began_s)
-        if looked_s >= self._limits_at:
-            await self._survey.look_at_limits(facts)
-            self._limits_at = self._loop.time() + _SHARE * (self._loop.time() - looked_s)
         facts.is_backing_up = self._raft_group.backup_leases.is_held
         facts.why_no_rewrites = self._why_no_rewrites()
+        facts.rewrite_bytes_per_s = self._config.clean_bytes_per_s
         facts.busy = busy
         facts.resting = {each for each, (_, retry_at) in self._failures.items() if retry_at > looked_s}
         facts.compacted_at, facts.moved_at = self._compacted_at, self._moved_at
@@ -201,7 +207,7 @@ class _Term:
             failures = dict.fromkeys(self._busy, str(error))
         now_s = self._loop.time()
         self._note(plan.rewrites, failures, now_s + max(REST_PAUSES * PAUSE_S, now_s - began_s))
-        if plan.rewrites[0].compaction is not None:
+        if plan.rewrites[0].compaction is not None or plan.rewrites[0].layout.progress is not None:
             self._compacted_at = self._machine.applied_index
         else:
             self._moved_at = self._machine.applied_index

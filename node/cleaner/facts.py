@@ -46,10 +46,12 @@ class File(NamedTuple):
 
     sum: int
     size: int
-    ends: Sequence[int]  # by partition: the offset up to which it and the files before it reach
+    ends: Sequence[int]  # by partition: the offset up to which it reaches, unless an earlier file does
     first_ms: int  # append times; 0: it has no records
     last_ms: int
     next_base: int  # its records are from segments before this one
+    sizes: Sequence[int] = ()  # of the bodies, by partition
+    planned_after: int = 0  # a raft index: it reflects the redactions and key rotations up to there
 
 
 class Backlog(NamedTuple):
@@ -58,6 +60,7 @@ class Backlog(NamedTuple):
     next_base: int  # they are in segments before this one
     size: int = 0
     since_ms: int = 0
+    sizes: Sequence[int] = ()  # by partition
 
 
 @dataclass(slots=True)
@@ -73,11 +76,10 @@ class TopicFacts:
     hidden: Hidden | None = None
     logged_from: Sequence[int] = ()  # where the log continues after the archive
     backlog: Backlog | None = None
-    # Only if the pass looks at limits: the first offset within the topic's age limit and within the log's,
-    # and the size and end offset of the partition's part of each file, oldest first.
+    # The first offset within the topic's age limit, the log's age limit, and the topic's size limit.
     young_from: Sequence[int] = ()
     log_young_from: Sequence[int] = ()
-    shares: Sequence[Sequence[tuple[int, int]]] = ()
+    sized_from: Sequence[int] = ()
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
         """Is a run in segment `base` read from there, given these archive files?"""
@@ -100,11 +102,14 @@ class Facts:
     files: Mapping[int, File] = field(default_factory=dict)  # by sum; without corrupt ones
     front: Sequence[Segment] = ()  # the oldest segments, from `log_start` on
     usage: Sequence[Usage] = ()  # all sealed segments, from `log_start` on
+    # Indexes, views and snapshots, by segment and in total; only if the log's size limit counts them.
+    overhead: Mapping[int, int] = field(default_factory=dict)
+    overhead_bytes: int = 0
     purges: Sequence[int] = ()  # redactions and deletions: the log must start after these entries
     archived_at: int = 0  # the newest entry that has changed an archive
-    looks_at_limits: bool = True
     is_backing_up: bool = False
     why_no_rewrites: str = ""  # empty: archive files can be written
+    rewrite_bytes_per_s: int = 0
     busy: Set[int] = frozenset()  # topics that are being rewritten
     resting: Set[int] = frozenset()  # topics whose last rewrite has failed a moment ago
     compacted_at: int = 0  # the applied index when the last compactions ended, and the last moves

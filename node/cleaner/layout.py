@@ -4,17 +4,23 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
-from itertools import zip_longest
+from itertools import accumulate, compress, count, zip_longest
+from operator import ge, gt
 from typing import Final, NamedTuple
 
 from quorumlog.node.cleaner.facts import File, TopicFacts
 from quorumlog.node.cleaner.plan import Layout, Piece
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
+from quorumlog.node.machine.archive.archives import MAX_FILES
+from quorumlog.storage.archive.archived_topic import ArchivedTopic, CompactionProgress
 
-# A move merges the last files into the new one while they are tiny, or at most twice the size of what follows
-# them. So a topic has few small files, and a record is copied a few times, however often it moves.
-TINY_BYTES: Final = 1 << 20
+# A move merges the last small files into the new one if that is FAN_IN times as large as each, or not small.
+# From TINY_BYTES on, a record is therefore written at most four times.
+TINY_BYTES: Final = 16 << 10  # a smaller file is always merged
 SMALL_BYTES: Final = 64 << 20
+FAN_IN: Final = 16
+# With half of the allowed files in use, moves write more so that each topic has fewer.
+MANY_FILES: Final = MAX_FILES // 2
+_EAGER_BYTES: Final = 1 << 20
 
 
 class Logged(NamedTuple):
@@ -23,47 +29,70 @@ class Logged(NamedTuple):
     next_base: int
     size: int
     since_ms: int
+    ends: list[int]  # by partition; 0: it has none
 
 
 def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
     """Are there offsets in neither files nor log? Release 35a39b7 dropped files that had no records."""
     last = files.get(topic.archived.files[-1]) if topic.archived.files else None
-    if last is None and topic.archived.files:
+    if (last is None and topic.archived.files) or topic.archived.progress:  # a compaction closes gaps
         return False
     return not _covers(highest(topic.starts, last.ends if last else ()), topic.logged_from)
 
 
 def released(topic: TopicFacts, files: Mapping[int, File]) -> Layout | None:
-    """Return the layout without the files that the topic's starts have passed; None: its first file stays."""
+    """Return the layout without the files that the topic's starts have passed; None: there are none."""
     archived = topic.archived
-    first = files.get(archived.files[0]) if archived.files else None
-    if not archived.files or (first is not None and not _covers(topic.starts, first.ends)):
+    candidates = archived.files if archived.progress and any(topic.starts) else archived.files[:1]
+    if all(file is not None and not _covers(topic.starts, file.ends) for file in map(files.get, candidates)):
         return None
     kept = _kept(topic, archived, files)
     return _unchanged(archived, kept) if len(kept) < len(archived.files) else None
 
 
+def unchanged(archived: ArchivedTopic) -> Layout:
+    """Return the current layout."""
+    return _unchanged(archived, list(zip(archived.files, archived.sizes, strict=True)))
+
+
 def moved(
-    topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File], logged: Logged | None
+    topic: TopicFacts,
+    archived: ArchivedTopic,
+    files: Mapping[int, File],
+    logged: Logged | None,
+    step_bytes: int,
 ) -> Layout | None:
     """Return the layout that has the logged records, too, and no redacted ones; None: a file is corrupt.
 
-    `archived`: the topic's files, or those of its undo.
+    `archived`: the topic's files, or those of its undo. Redacted files beyond `step_bytes` are left.
     """
     kept = _kept(topic, archived, files)
+    running = archived.running_compaction
     is_unclean = topic.hidden is not None and archived.redacted_through < topic.hidden.raft_index
+    # A new file with all partitions would have to be split before the compaction's next step.
+    grouping = running if archived is topic.archived and topic.settings.is_compacted else None
+    parts: list[tuple[int, int] | Piece]
     if all(file in files for file, _ in kept):
-        parts = _rewritten(topic, archived, [files[file] for file, _ in kept], logged)
+        whole = [files[file] for file, _ in kept]
+        first = len(whole)
+        if logged is not None and grouping is None:
+            clean = highest(topic.starts, archived.progress.ends if archived.progress else ())
+            first -= _merge_count(whole, clean, logged.size, is_eager=len(files) >= MANY_FILES)
+        parts, is_unclean = _cleaned(topic, archived, whole[:first], step_bytes)
+        tail = Piece(whole[first:], reached(topic.starts, whole[:first]), takes_log=True)
     elif is_unclean or archived is not topic.archived:
         return None
     else:
-        tail = Piece((), highest(topic.starts, topic.logged_from), takes_log=True)
-        parts = [*kept, tail] if logged else [*kept]
+        parts, tail = [*kept], Piece((), highest(topic.starts, topic.logged_from), takes_log=True)
+    if logged is not None:
+        parts += by_group(tail, logged.ends, grouping) if grouping else [tail]
     layout = _unchanged(archived, parts)
-    if topic.hidden is not None:
+    if topic.hidden is not None and not is_unclean:
         layout = layout._replace(redacted_through=topic.hidden.raft_index)
     if logged is None:
         return layout
+    if running is not None and logged.next_base <= running.next_base:  # that compaction covers them
+        return layout._replace(next_base=logged.next_base)
     return layout._replace(
         next_base=logged.next_base,
         dirty_bytes=archived.dirty_bytes + logged.size,
@@ -71,14 +100,32 @@ def moved(
     )
 
 
-def compacted(topic: TopicFacts, files: Mapping[int, File], next_base: int) -> Layout | None:
-    """Return the layout in which all records before a segment are written again; None: a file is corrupt."""
-    kept = [files.get(file) for file, _ in _kept(topic, topic.archived, files)]
-    if None in kept:
-        return None
-    piece = Piece([file for file in kept if file], topic.starts, takes_log=True)
+def untrimmed(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
+    """Return the files that the topic still needs. None of its files may be corrupt."""
+    return [files[file] for file, _ in _kept(topic, topic.archived, files)]
+
+
+def compacted(topic: TopicFacts, kept: Sequence[File], next_base: int) -> Layout:
+    """Return the layout in which all records before a segment are written again."""
+    piece = Piece(kept, topic.starts, takes_log=True)
     through = topic.hidden.raft_index if topic.hidden else topic.archived.redacted_through
     return Layout([piece], max(next_base, topic.archived.next_base), through)
+
+
+def by_group(piece: Piece, ends: Sequence[int], progress: CompactionProgress) -> list[Piece]:
+    """Divide a piece that reaches these ends into one for each group of partitions that it covers."""
+    groups = {number // progress.group_size for number in beyond(ends, piece.starts)}
+    return [piece._replace(partitions=progress.partitions_of(group)) for group in sorted(groups)]
+
+
+def beyond(offsets: Sequence[int], others: Sequence[int]) -> set[int]:
+    """Return the partitions whose offset exceeds the other one."""
+    return set(compress(count(), map(gt, offsets, others)))
+
+
+def reached(offsets: Sequence[int], files: Sequence[File]) -> list[int]:
+    """Return for each partition the highest of its offset and its ends in these files."""
+    return list(map(max, zip_longest(offsets, *(file.ends for file in files), fillvalue=0)))
 
 
 def highest(offsets: Sequence[int], others: Sequence[int]) -> list[int]:
@@ -87,7 +134,7 @@ def highest(offsets: Sequence[int], others: Sequence[int]) -> list[int]:
 
 
 def _covers(offsets: Sequence[int], others: Sequence[int]) -> bool:
-    return all(offset >= other for offset, other in zip(offsets, others, strict=False))
+    return all(map(ge, offsets, others))
 
 
 def _unchanged(archived: ArchivedTopic, parts: Sequence[tuple[int, int] | Piece]) -> Layout:
@@ -99,7 +146,7 @@ def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File])
     """Return sum and size of the files that cover offsets from the topic's starts on.
 
     A file without records counts too: only it says that its offsets are a gap. A corrupt file stays until the
-    starts have passed a later one, or the whole archive.
+    starts have passed the whole archive, or a later file that has the ends of all partitions.
     """
     if archived is topic.archived and topic.logged_from and _covers(topic.starts, topic.logged_from):
         return []
@@ -107,7 +154,7 @@ def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File])
     covered = topic.starts
     for sum_, size in zip(archived.files, archived.sizes, strict=True):
         file = files.get(sum_)
-        if file is not None and _covers(topic.starts, file.ends):
+        if file is not None and archived.progress is None and _covers(topic.starts, file.ends):
             kept.clear()
         elif file is None or not _covers(covered, file.ends):
             kept.append((sum_, size))
@@ -115,39 +162,55 @@ def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File])
     return kept
 
 
-def _rewritten(
-    topic: TopicFacts, archived: ArchivedTopic, kept: Sequence[File], logged: Logged | None
-) -> list[tuple[int, int] | Piece]:
-    """Return the parts for intact files: only those with redacted records or an old key are written again."""
-    count = len(kept)
-    if logged is not None:
-        size = logged.size
-        while count and kept[count - 1].size < min(SMALL_BYTES, max(TINY_BYTES, 2 * size)):
-            count -= 1
-            size += kept[count].size
-    parts: list[tuple[int, int] | Piece] = []
-    begins: Sequence[int] = [0] * len(topic.starts)
-    for file in kept[:count]:
-        is_unclean = _is_unclean(topic, archived, begins, file.ends)
-        piece = Piece((file,), highest(topic.starts, begins), takes_log=False)
-        parts.append(piece if is_unclean else (file.sum, file.size))
-        begins = highest(begins, file.ends)
-    if logged is not None:
-        parts.append(Piece(kept[count:], highest(topic.starts, begins), takes_log=True))
-    return parts
+def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_eager: bool) -> int:
+    """Count the last files to merge with `size` new bytes. Compacted ones end within `clean`."""
+    merged = largest = 0
+    for number, file in enumerate(reversed(kept), start=1):
+        if _covers(clean, file.ends) or file.size >= SMALL_BYTES:
+            break
+        is_tiny = file.size < (max(_EAGER_BYTES, 2 * size) if is_eager else TINY_BYTES)
+        size, largest = size + file.size, max(largest, file.size)
+        if size >= min(FAN_IN * largest, SMALL_BYTES) or (is_tiny and merged == number - 1):
+            merged = number
+        if size >= 2 * SMALL_BYTES:
+            break
+    return merged
 
 
-def _is_unclean(
-    topic: TopicFacts, archived: ArchivedTopic, begins: Sequence[int], ends: Sequence[int]
-) -> bool:
-    """May a file with these offsets hold something that has to leave the disks?"""
+def _cleaned(
+    topic: TopicFacts, archived: ArchivedTopic, kept: Sequence[File], step_bytes: int
+) -> tuple[list[tuple[int, int] | Piece], bool]:
+    """Return parts that rewrite the files with redacted records or an old key, and whether some are left."""
+    parts: list[tuple[int, int] | Piece] = [(file.sum, file.size) for file in kept]
     hidden = topic.hidden
     if hidden is None or archived.redacted_through >= hidden.raft_index:
+        return parts, False
+    pieces: dict[int, Piece] = {}
+    begins: Sequence[int] = [0] * len(topic.starts)
+    for number, file in enumerate(kept):
+        if _is_unclean(topic, archived, begins, file):
+            pieces[number] = Piece((file,), highest(topic.starts, begins), takes_log=False)
+        begins = highest(begins, file.ends)
+    # Only files from before the oldest round can be left over, so later redactions cannot starve it.
+    index = hidden.key_index or hidden.oldest.raft_index
+    old = [number for number in pieces if kept[number].planned_after < index]
+    fitting = 1 + bisect_left(list(accumulate(kept[number].size for number in old)), step_bytes)
+    if is_partial := fitting < len(old):
+        # A new file records the topic's last archive entry. An empty step first moves that past `index`.
+        pieces = {number: pieces[number] for number in old[:fitting] if topic.archived.raft_index >= index}
+    return [pieces.get(number, part) for number, part in enumerate(parts)], is_partial
+
+
+def _is_unclean(topic: TopicFacts, archived: ArchivedTopic, begins: Sequence[int], file: File) -> bool:
+    """May a file that begins at these offsets hold something that has to leave the disks?"""
+    hidden, ends = topic.hidden, file.ends
+    clean_through = max(archived.redacted_through, file.planned_after)
+    if hidden is None or clean_through >= hidden.raft_index:
         return False
-    if archived.redacted_through < hidden.key_index:
+    if clean_through < hidden.key_index:
         return True
     for partition, offsets in hidden.offsets.items():
-        if partition < len(ends):
+        if partition < len(ends) and ends[partition]:
             # Redacting a trimmed record removes the trimmed records before it, too: its key is not known.
             end = max(ends[partition], topic.starts[partition])
             if bisect_left(offsets, begins[partition]) < bisect_left(offsets, end):

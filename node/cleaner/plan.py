@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from quorumlog.node.cleaner.facts import File, TopicFacts
+from quorumlog.storage.archive.archived_topic import CompactionProgress
 
 
 class Piece(NamedTuple):
@@ -14,7 +15,8 @@ class Piece(NamedTuple):
 
     files: Sequence[File]
     starts: Sequence[int]  # by partition: the first offset to keep
-    takes_log: bool  # the topic's records in the log follow, up to Layout.next_base
+    takes_log: bool  # the topic's records in the log follow, up to Layout.log_end
+    partitions: range | None = None  # None: all
 
 
 class Layout(NamedTuple):
@@ -25,6 +27,12 @@ class Layout(NamedTuple):
     redacted_through: int
     dirty_bytes: int = 0
     dirty_since_ms: int = 0
+    progress: CompactionProgress | None = None  # only in a step of a compaction; without the step's results
+
+    @property
+    def log_end(self) -> int:
+        """The base of the first segment that the pieces do not read."""
+        return max(self.next_base, self.progress.next_base if self.progress else 0)
 
     @property
     def pieces(self) -> list[Piece]:
@@ -64,7 +72,8 @@ class Plan:
     rolls: bool = False  # the active segment has to end
     settles: list[int] = field(default_factory=list)  # topics whose undo ends
     releases: dict[int, Rewrite] = field(default_factory=dict)  # by topic id; they only give up files
-    rewrites: list[Rewrite] = field(default_factory=list)
+    rewrites: list[Rewrite] = field(default_factory=list)  # valid only after all `trims`
     keep_free_bytes: int = 0  # of the disk, during the rewrites
     waiting_bytes: int = 0  # of compacted topics: sealed and old enough, but not compacted yet
+    due_bytes: int = 0  # an estimate of what all due compactions and moves have to read
     blockers: list[str] = field(default_factory=list)  # why something that has to go cannot

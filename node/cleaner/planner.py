@@ -16,10 +16,11 @@ from dataclasses import replace
 from itertools import chain
 from typing import Final
 
-from quorumlog.node.cleaner import layout
+from quorumlog.node.cleaner import compaction_steps, layout
 from quorumlog.node.cleaner.facts import Facts, Segment, TopicFacts
 from quorumlog.node.cleaner.layout import Logged, highest
 from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
+from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 
 LEAST_PART: Final = 100  # a start moves when 1% of the partition would go; else each pass would add an entry
 COMPACT_BYTES: Final = 1 << 20  # less is not worth a file
@@ -28,6 +29,10 @@ COMPACT_BYTES: Final = 1 << 20  # less is not worth a file
 NEW_SHARE: Final = 2
 FREED_BYTES: Final = 64 << 20  # that a move has to free, besides at least half of its segments
 STEP_BYTES: Final = 1 << 30  # of the log that one round of moves empties, or that one of compactions reads
+# A step of a compaction takes an eighth of its topic, which bounds the extra disk space. It takes at least
+# what the rate limit allows in STEP_S, since each step starts a process.
+STEPS: Final = 8
+STEP_S: Final = 2
 STEP_TOPICS: Final = 1_000  # in one round: they share a child process
 KEEP_FREE_BYTES: Final = 128 << 20  # for new records; a move may still use half of what is free
 LOW_BYTES: Final = 2 * KEEP_FREE_BYTES  # with less free, nothing is held for lagging nodes or backups
@@ -40,16 +45,29 @@ def plan(facts: Facts) -> Plan:
     is_limit_waiting = _drop(facts, result, is_held=is_held)
     if facts.feature_level < 2:
         return result
-    result.rolls = any(index >= facts.active_base for index in facts.purges)
-    if facts.looks_at_limits and not is_held:
+    result.rolls = bool(facts.purges) and max(facts.purges) >= _last_boundary(facts)
+    if not is_held:
         result.trims = _trims(facts)
     for topic in facts.topics.values():
         _tidy(facts, topic, result)
     compactions = _compactions(facts, result)
+    if movable_base := _worthwhile_base(facts):
+        result.due_bytes += sum(each.needed for each in facts.usage if each.next_base <= movable_base)
     if not facts.busy:
-        moves = _moves(_after(facts, result.drop), result, is_limit_waiting=is_limit_waiting)
+        moves = _moves(_after(facts, result), result, is_limit_waiting=is_limit_waiting)
         _choose(facts, result, [] if is_held else compactions, moves)
     return result
+
+
+def _last_boundary(facts: Facts) -> int:
+    """Return the newest segment that the log can start with. A deleted topic's batches may lie after it."""
+    if (
+        facts.feature_level < CLEANER_LEVEL
+        or not facts.front
+        or facts.front[-1].next_base < facts.active_base
+    ):
+        return facts.active_base
+    return max((each.next_base for each in facts.front if each.is_boundary), default=facts.log_start)
 
 
 def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[Rewrite]) -> None:
@@ -70,8 +88,10 @@ def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[
         result.blockers.append("redacted or deleted records wait for a segment to be sealed or dropped")
 
 
-def _after(facts: Facts, drop: Drop | None) -> Facts:
-    """Return the facts without the segments that go anyway."""
+def _after(facts: Facts, result: Plan) -> Facts:
+    """Return the facts without the records and segments that go anyway."""
+    trimmed = {each: replace(facts.topics[each], starts=starts) for each, starts in result.trims.items()}
+    facts, drop = replace(facts, topics={**facts.topics, **trimmed}), result.drop
     if drop is None:
         return facts
     return replace(
@@ -117,10 +137,12 @@ def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
 def _drop(facts: Facts, result: Plan, *, is_held: bool) -> bool:
     """Drop the oldest segments that may go. Return whether the next ones would, but for protected records."""
     rest, starts = facts.log_bytes, dict[int, list[int]]()
-    last_purge = max(facts.purges, default=0)
+    last_purge, overhead = max(facts.purges, default=0), facts.overhead_bytes
     for group in _groups(facts.front):
         rest -= sum(segment.size for segment in group)
-        is_expired = not is_held and _is_expired(facts, max(segment.last_ms for segment in group), rest)
+        overhead -= sum(facts.overhead.get(segment.base, 0) for segment in group)
+        last_ms = max(segment.last_ms for segment in group)
+        is_expired = not is_held and _is_expired(facts, last_ms, rest + overhead)
         if is_expired and any(_protected(facts, segment) for segment in group):
             return True
         if is_expired:
@@ -187,13 +209,8 @@ def _start_by_own_limits(topic: TopicFacts, partition: int) -> int:
         start = max(start, end - settings.retention_records)
     if topic.young_from:
         start = max(start, topic.young_from[partition])
-    shares = topic.shares[partition] if topic.shares else ()
-    rest = sum(size for size, _ in shares)
-    for size, share_end in shares:
-        rest -= size
-        if rest < settings.retention_bytes:
-            break
-        start = max(start, share_end)
+    if topic.sized_from:
+        start = max(start, topic.sized_from[partition])
     return _if_worthwhile(start, topic.starts[partition], end)
 
 
@@ -219,14 +236,15 @@ def _size_cutoff_ms(facts: Facts) -> float:
 
     A file counts only when its segments are gone: until then its records would count twice.
     """
-    limit, size = facts.limits.size_bytes, facts.log_bytes
+    limit, size = facts.limits.size_bytes, facts.log_bytes + facts.overhead_bytes
     if limit is None:
         return -math.inf
     if size >= limit:
         return math.inf
-    sums = chain.from_iterable(
-        topic.archived.files for topic in facts.topics.values() if not topic.settings.is_compacted
-    )
+    archives = [topic.archived for topic in facts.topics.values() if not topic.settings.is_compacted]
+    if size + sum(each.size_bytes for each in archives) < limit:
+        return -math.inf
+    sums = chain.from_iterable(each.files for each in archives)
     files = [file for file in map(facts.files.get, sums) if file and file.next_base <= facts.log_start]
     for file in sorted(files, key=lambda each: each.first_ms, reverse=True):
         size += file.size
@@ -271,26 +289,43 @@ def _compactions(facts: Facts, result: Plan) -> list[Rewrite]:
         kept_bytes = archived.size_bytes - archived.dirty_bytes if archived.alone_before else 0
         is_due = dirty_bytes >= (1 if is_late else max(COMPACT_BYTES, kept_bytes // NEW_SHARE))
         are_old = archived.alone_since_ms + settings.delete_retention_ms <= facts.now_ms
-        if not (is_due or (archived.tombstones and are_old)) or not _may_compact(
+        running = archived.running_compaction
+        if not (running or is_due or (archived.tombstones and are_old)) or not _may_compact(
             facts, topic, young_after_ms
         ):
             continue
-        whole = layout.compacted(topic, facts.files, topic.backlog.next_base)
-        if whole is None:
+        left = len(running.pending) if running else len(topic.starts)
+        result.due_bytes += (archived.size_bytes + topic.backlog.size) * left // len(topic.starts)
+        has_room = not facts.busy and step_bytes < STEP_BYTES and len(compactions) < STEP_TOPICS
+        if not facts.files.keys() >= set(archived.files):
             result.blockers.append(_corrupt(topic))
-        elif step_bytes < STEP_BYTES and len(compactions) < STEP_TOPICS and _is_free(facts, topic, result):
+        elif has_room and _is_free(facts, topic, result):
             compaction = Compaction(young_after_ms, archived.alone_before if are_old else 0)
-            compactions.append(Rewrite(topic, whole, compaction=compaction))
-            step_bytes += archived.size_bytes + topic.backlog.size
+            step, size = _compaction_step(facts, topic, compaction)
+            compactions.append(step)
+            step_bytes += size
     return compactions
+
+
+def _compaction_step(facts: Facts, topic: TopicFacts, compaction: Compaction) -> tuple[Rewrite, int]:
+    """Return the next step and the size of its input."""
+    assert topic.backlog is not None
+    files, size = layout.untrimmed(topic, facts.files), topic.archived.size_bytes + topic.backlog.size
+    if facts.feature_level < CLEANER_LEVEL:
+        whole = layout.compacted(topic, files, topic.backlog.next_base)
+        return Rewrite(topic, whole, compaction=compaction), size
+    step_bytes = min(STEP_BYTES, max(size // STEPS, STEP_S * facts.rewrite_bytes_per_s))
+    return compaction_steps.next_step(topic, files, compaction, step_bytes)
 
 
 def _dirty(facts: Facts, topic: TopicFacts, young_after_ms: int) -> tuple[int, int]:
     """Return the size of the records that are ready for compaction, and the append time of the oldest."""
     assert topic.backlog is not None
-    archived, (_, size, since_ms) = topic.archived, topic.backlog
+    archived, (_, size, since_ms, _) = topic.archived, topic.backlog
     if archived.alone_before and not archived.dirty_bytes:
         return size, since_ms
+    if archived.alone_before and archived.files and not young_after_ms:
+        return size + archived.dirty_bytes, archived.dirty_since_ms
     files = [file for file in map(facts.files.get, archived.files) if file and file.last_ms]
     if not files:
         return size, since_ms
@@ -333,13 +368,16 @@ def _moves(facts: Facts, result: Plan, *, is_limit_waiting: bool) -> list[Rewrit
         only = set().union(*(_protected(facts, segment) for segment in segments))
     logged, undo_logged = _logged(facts, segments)
     moves: list[Rewrite] = []
+    rewritten_bytes = 0
     for topic in facts.topics.values():
         is_wanted = only is None or topic.topic_id in only
         own, undone = (each.get(topic.topic_id) if is_wanted else None for each in (logged, undo_logged))
         move = _move(facts, topic, own, undone, result)
         if move is not None and _is_free(facts, topic, result):
             moves.append(move)
-            if len(moves) == STEP_TOPICS:
+            pieces = move.layout.pieces + (move.undo.pieces if move.undo else [])
+            rewritten_bytes += sum(file.size for piece in pieces for file in piece.files)
+            if len(moves) == STEP_TOPICS or rewritten_bytes >= STEP_BYTES:
                 break
     return moves
 
@@ -350,12 +388,12 @@ def _move(
     archived, index = topic.archived, topic.hidden.raft_index if topic.hidden else 0
     undo = archived.before if facts.feature_level >= 3 else None
     if logged is None and layout.has_gap(topic, facts.files):
-        logged = Logged(archived.next_base, 0, 0)
+        logged = Logged(archived.next_base, 0, 0, [])
     moves_undo = undo is not None and (undo_logged is not None or undo.redacted_through < index)
     if logged is None and archived.redacted_through >= index and not moves_undo:
         return None
-    own = layout.moved(topic, archived, facts.files, logged)
-    undone = layout.moved(topic, undo, facts.files, undo_logged) if undo and moves_undo else None
+    own = layout.moved(topic, archived, facts.files, logged, STEP_BYTES)
+    undone = layout.moved(topic, undo, facts.files, undo_logged, STEP_BYTES) if undo and moves_undo else None
     if own is None or (moves_undo and undone is None):
         result.blockers.append(_corrupt(topic))
         return None
@@ -415,10 +453,12 @@ def _logged(facts: Facts, segments: Sequence[Segment]) -> tuple[dict[int, Logged
     """Return by topic id what the topics need of these segments, and what their undos need."""
     logged, undo_logged = dict[int, Logged](), dict[int, Logged]()
     for segment in segments:
-        nothing = Logged(segments[-1].next_base, 0, segment.first_ms)
         for topic, run in facts.runs_of(segment):
             for found, archived in ((logged, topic.archived), (undo_logged, topic.archived.before)):
                 if topic.needs(run, segment.base, archived):
-                    next_base, size, since_ms = found.get(run.topic_id, nothing)
-                    found[run.topic_id] = Logged(next_base, size + run.size, since_ms)
+                    next_base, size, since_ms, ends = found.get(run.topic_id) or Logged(
+                        segments[-1].next_base, 0, segment.first_ms, [0] * len(topic.starts)
+                    )
+                    ends[run.partition] = run.end
+                    found[run.topic_id] = Logged(next_base, size + run.size, since_ms, ends)
     return logged, undo_logged

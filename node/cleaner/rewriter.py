@@ -10,26 +10,35 @@ from __future__ import annotations
 import asyncio
 import logging
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Final
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import count
+from typing import Final, TypeAlias
 
 from quorumlog.node.cleaner import condensing
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
-from quorumlog.node.cleaner.layout import highest
+from quorumlog.node.cleaner.layout import highest, unchanged
 from quorumlog.node.cleaner.plan import Compaction, Layout, Piece, Rewrite
+from quorumlog.node.machine.feature_level import MERGE_LEVEL, TIMESTAMPS_LEVEL
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.proto import entry_pb2
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
+from quorumlog.proto import delays, entry_pb2
+from quorumlog.raft.base.errors import NotConfirmed
+from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 from quorumlog.storage.archive.order import Condensed, CondenseOrder, Outcome
 from quorumlog.storage.errors import Damaged
 from quorumlog.storage.fences import SealedFile
 
 logger = logging.getLogger(__name__)
 
-SPREAD_S: Final = 600.0
+SPREAD_S: Final = 120.0  # without progress
+# Then the files are abandoned: the other nodes may lack space for them, which a smaller rewrite can free.
+SPREAD_ATTEMPTS: Final = 5
+_RETRY_S: Final = 1.0
 _AT_ONCE: Final = 200  # commands; applying so many holds the event loop for a few milliseconds
+
+_Written: TypeAlias = tuple[Rewrite, list[Condensed]]
 
 
 async def run_each(raft_group: RaftGroup, operations: Sequence[entry_pb2.Operation]) -> list[Refusal | None]:
@@ -59,17 +68,39 @@ class Rewriter:
         self._log = raft_group.log
         self._bytes_per_s = bytes_per_s
         self._stats = stats
+        self.problems: list[str] = []  # why the files of the running step are not published yet
+
+    async def abandon_unpublished(self) -> None:
+        """Let all nodes delete the files of earlier attempts. No rewrite may be running. Raises raft.errors.
+
+        An entry repeats the topic's file list. The state machine then refuses anything planned before it.
+        """
+        operations = []
+        for topic_id, replaces in sorted(self._raft_group.consensus.take_unpublished().items()):
+            archived = self._machine.archives.topics.get(topic_id, NOT_ARCHIVED)
+            topic = self._machine.topics.with_id(topic_id)
+            if topic is not None and archived.raft_index == replaces and self._can_abandon:
+                logger.info("%s: deleting the archive files of an abandoned attempt", topic.name)
+                change = entry_pb2.ArchiveTopic(topic_id=topic_id, replaces=replaces, keeps_undo=True)
+                _fill(change, unchanged(archived), iter(()))
+                operations.append(entry_pb2.Operation(archive_topic=change))
+        await run_each(self._raft_group, operations)
+
+    @property
+    def _can_abandon(self) -> bool:
+        """Below level 3, the entry would end the topic's undo and reset the age of its tombstones."""
+        return self._machine.feature_level >= 3
 
     async def rewrite(self, rewrites: Sequence[Rewrite], keep_free_bytes: int = 0) -> dict[int, str]:
         """Return by topic id why a rewrite has failed. Raises StorageError, OSError, raft.errors."""
         orders: list[list[CondenseOrder]] = []
         for rewrite in rewrites:
-            orders.append(list(self._orders(rewrite, keep_free_bytes)))
+            orders.append([order async for order in self._orders(rewrite, keep_free_bytes)])
             await asyncio.sleep(0)
         flat = [order for each in orders for order in each]
         outcomes = iter(await condensing.condense(self._log, flat, self._bytes_per_s) if flat else ())
         failures: dict[int, str] = {}
-        written: list[tuple[Rewrite, list[Condensed]]] = []
+        written: list[_Written] = []
         for rewrite, own in zip(rewrites, orders, strict=True):
             results = [next(outcomes) for _ in own]
             condensed = [each for each in results if isinstance(each, Condensed)]
@@ -77,47 +108,58 @@ class Rewriter:
                 written.append((rewrite, condensed))
             elif problem := self._problem(results):
                 failures[rewrite.topic.topic_id] = problem
-        await self._spread([each for _, condensed in written for each in condensed])
+        for each in (each for _, condensed in written for each in condensed):
+            self._stats.read_bytes += each.read_bytes
+            self._stats.written_bytes += sum(each.sizes)
+        if flat:
+            written = await self._spread(written)
         return failures | await self._name([each for each in written if self._is_wanted(each[0])])
 
-    def _orders(self, rewrite: Rewrite, keep_free_bytes: int) -> Iterator[CondenseOrder]:
+    async def _orders(self, rewrite: Rewrite, keep_free_bytes: int) -> AsyncIterator[CondenseOrder]:
         topic, compaction = rewrite.topic, rewrite.compaction or Compaction(0, 0)
         hidden = topic.hidden.offsets if topic.hidden is not None else {}
         for layout, archived in ((rewrite.layout, topic.archived), (rewrite.undo, topic.archived.before)):
             for piece in layout.pieces if layout else ():
                 assert layout is not None
                 assert archived is not None
-                ends = self._ends(rewrite, layout, piece)
+                ends = await self._raft_group.reader.look_up(partial(self._ends, rewrite, layout, piece))
                 extents = tuple((min(start, end), end) for start, end in zip(piece.starts, ends, strict=True))
                 yield CondenseOrder(
                     topic.topic_id,
                     topic.archived.raft_index,
                     tuple(file.sum for file in piece.files),
                     self._segments(archived, layout) if piece.takes_log else (),
-                    layout.next_base if piece.takes_log else piece.files[-1].next_base,
+                    layout.log_end if piece.takes_log else max(file.next_base for file in piece.files),
                     extents,
                     newest_only=rewrite.compaction is not None,
                     tombstones_before=compaction.tombstones_before,
+                    # Delayed jobs are scheduled by the header of their own batch.
+                    merges=self._machine.feature_level >= MERGE_LEVEL
+                    and not topic.name.startswith(delays.PREFIX),
                     redacted=tuple(_within(hidden.items(), ends)),
                     keys=self._raft_group.encryption.keyring.to_text(),
                     key_id=self._machine.current_key.key_id or 0,  # never a key that the log has not named
                     young_after_ms=compaction.young_after_ms,
                     keep_free_bytes=keep_free_bytes,
                     rewinds=tuple(self._machine.clock_changes.rewinds),
+                    with_timestamps=self._machine.feature_level >= TIMESTAMPS_LEVEL,
                 )
 
     def _segments(self, archived: ArchivedTopic, layout: Layout) -> tuple[int, ...]:
         bases, first = self._log.bases, max(archived.next_base, self._machine.log_start)
-        return bases[bisect_left(bases, first) : bisect_left(bases, layout.next_base)]
+        return bases[bisect_left(bases, first) : bisect_left(bases, layout.log_end)]
 
     def _ends(self, rewrite: Rewrite, layout: Layout, piece: Piece) -> Sequence[int]:
-        """Return by partition the offset up to which a piece reaches."""
-        topic, partitions = rewrite.topic, range(len(piece.starts))
-        if not piece.takes_log:
-            return highest([0 for _ in partitions], piece.files[-1].ends)
-        return [
-            self._log.views.offset_at_segment(topic.topic_id, each, layout.next_base) for each in partitions
-        ]
+        """Return by partition the offset up to which a piece reaches; 0 outside its partitions."""
+        ends, views = [0] * len(piece.starts), self._log.views
+        for number in _partitions(piece):
+            ends[number] = max(
+                (file.ends[number] for file in piece.files if number < len(file.ends)), default=0
+            )
+            if piece.takes_log:
+                logged = views.offset_at_segment(rewrite.topic.topic_id, number, layout.log_end)
+                ends[number] = max(ends[number], logged)
+        return ends
 
     def _problem(self, outcomes: Iterable[Outcome]) -> str:
         """Have a corrupt source repaired now: the scrub may take days to find it, and redactions wait."""
@@ -128,20 +170,39 @@ class Rewriter:
             self._log.report(error)
         return str(error)
 
-    async def _spread(self, condensed: Sequence[Condensed]) -> None:
-        self._stats.read_bytes += sum(each.read_bytes for each in condensed)
-        self._stats.written_bytes += sum(sum(each.sizes) for each in condensed)
-        if files := [file for each in condensed for file in each.files]:
-            await self._raft_group.consensus.spread(files, SPREAD_S)
+    async def _spread(self, written: list[_Written]) -> list[_Written]:
+        """Return the rewrites whose files a majority has. A retry offers the same files."""
+        try:
+            for attempt in count(1):
+                written = [each for each in written if self._is_wanted(each[0])]
+                files = [file for _, condensed in written for each in condensed for file in each.files]
+                try:
+                    if files:
+                        await self._raft_group.consensus.spread(files, SPREAD_S)
+                    break
+                except NotConfirmed as error:
+                    if attempt >= SPREAD_ATTEMPTS and self._can_abandon:
+                        raise
+                    self._stats.failures += 1
+                    self.problems = [str(error)]
+                    logger.warning("cleaner: %s; retrying", error)
+                await asyncio.sleep(_RETRY_S)
+        finally:
+            self.problems = []
+        return written
 
     def _is_wanted(self, rewrite: Rewrite) -> bool:
         """A compaction counts only under the settings that it began with: the lag may have been raised."""
         topic = self._machine.topics.with_id(rewrite.topic.topic_id)
-        if topic is None or rewrite.compaction is None:
-            return topic is not None
-        return topic.settings == rewrite.topic.settings
+        archived = self._machine.archives.topics.get(rewrite.topic.topic_id, NOT_ARCHIVED)
+        if topic is None or archived.raft_index != rewrite.topic.archived.raft_index:
+            return False
+        if rewrite.compaction is None and rewrite.layout.progress is None:
+            return True
+        # A partition that was added during the survey may have records in the segments that it covers.
+        return topic.settings == rewrite.topic.settings and len(topic.partitions) == len(rewrite.topic.starts)
 
-    async def _name(self, written: Sequence[tuple[Rewrite, Sequence[Condensed]]]) -> dict[int, str]:
+    async def _name(self, written: Sequence[_Written]) -> dict[int, str]:
         changes = [self._change(rewrite, condensed) for rewrite, condensed in written]
         operations = [entry_pb2.Operation(archive_topic=change) for change in changes]
         failures: dict[int, str] = {}
@@ -164,12 +225,12 @@ class Rewriter:
         if rewrite.undo is not None:
             _fill(change.undo, rewrite.undo, results)
         if rewrite.compaction is not None:
-            (result,) = condensed
             change.newest_only, change.tombstones_before = True, rewrite.compaction.tombstones_before
-            change.records, change.tombstones = result.records, result.tombstones
-            change.deletes_gone.extend(result.deletes_gone if any(result.deletes_gone) else ())
-            change.dirty_bytes, change.dirty_since_ms = result.young_bytes, result.young_since_ms
-            change.young_from = result.young_from
+            _add_results(change, condensed)
+        if rewrite.layout.progress is not None:
+            change.progress.CopyFrom(entry_pb2.CompactionProgress(**rewrite.layout.progress._asdict()))
+            if rewrite.compaction is not None:
+                _add_step(change, rewrite.layout.pieces, condensed)
         if self._machine.feature_level >= 3:
             change.keeps_undo = rewrite.compaction is None
             change.records_written = sum(each.records for each in condensed)
@@ -191,6 +252,47 @@ def _fill(
         else:
             change.files.append(part[0])
             change.sizes.append(part[1])
+
+
+def _add_results(change: entry_pb2.ArchiveTopic, condensed: Sequence[Condensed]) -> None:
+    for result in condensed:
+        change.records += result.records
+        change.tombstones += result.tombstones
+        change.dirty_bytes += result.young_bytes
+        change.dirty_since_ms = _earliest(change.dirty_since_ms, result.young_since_ms)
+        change.young_from = _earliest(change.young_from, result.young_from)
+        if any(result.deletes_gone):
+            change.deletes_gone[:] = highest(change.deletes_gone, result.deletes_gone)
+
+
+def _add_step(
+    change: entry_pb2.ArchiveTopic, pieces: Sequence[Piece], condensed: Sequence[Condensed]
+) -> None:
+    """Record the rewritten partitions in the progress, and extend the entry's totals to the whole topic."""
+    progress = change.progress
+    young = set(progress.young)
+    for piece, result in zip(pieces, condensed, strict=True):
+        for column in (progress.ends, progress.records, progress.tombstones):
+            column.extend([0] * (len(piece.starts) - len(column)))
+        for number in _partitions(piece):
+            progress.ends[number] = result.ends[number]
+            progress.records[number] = result.partition_records[number]
+            progress.tombstones[number] = result.partition_tombstones[number]
+            young.discard(number)
+            if result.young_from and result.ends[number]:
+                young.add(number)
+    progress.young[:] = sorted(young)
+    change.young_from = progress.young_from = _earliest(progress.young_from, change.young_from)
+    change.records, change.tombstones = sum(progress.records), sum(progress.tombstones)
+
+
+def _earliest(one: int, other: int) -> int:
+    """0 stands for none."""
+    return min(one or other, other or one)
+
+
+def _partitions(piece: Piece) -> Sequence[int]:
+    return [each for each in piece.partitions or range(len(piece.starts)) if each < len(piece.starts)]
 
 
 def _within(hidden: Iterable[tuple[int, Sequence[int]]], ends: Sequence[int]) -> Iterator[tuple[int, int]]:

@@ -8,22 +8,28 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import pairwise
+from functools import partial
+from itertools import pairwise, takewhile, zip_longest
 from typing import Final
 
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
+from quorumlog.node.cleaner.layout import highest
+from quorumlog.node.cleaner.limit_survey import LimitSurvey
+from quorumlog.node.cleaner.overhead import Overhead
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.storage.archive.archive import archive_file
+from quorumlog.storage.archive.archive import Differences, archive_file
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
-from quorumlog.storage.errors import Damaged, NotHere, OutOfLog
+from quorumlog.storage.catalogue.archived import FileSummary, TopicFiles
+from quorumlog.storage.catalogue.segments import SegmentTimes
+from quorumlog.storage.errors import Damaged
 from quorumlog.storage.rewinds import rewound_ms
-from quorumlog.storage.view import SealedView
+from quorumlog.storage.sealed_view import SealedView
 
 # Bounds of `Facts.front`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
 FRONT_SEGMENTS: Final = 256
@@ -42,21 +48,29 @@ class Survey:
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._log = raft_group.log
+        self._look_up = raft_group.reader.look_up
+        self._limits = LimitSurvey(raft_group)
+        self._overhead = Overhead(raft_group)
         self._rewinds = tuple(self._machine.clock_changes.rewinds)  # that the remembered times follow
         self._segments: dict[int, Segment] = {}  # the last front, by base
+        self._last_front: tuple[Sequence[int], list[Segment]] = (), []  # if complete; with the bases it is of
+        self._front_topics: set[int] = set()
         self._usage: dict[int, Usage] = {}  # by base
         self._usage_base = 0  # the next one to renew
         self._files: dict[int, File] = {}
+        self._listed: dict[int, TopicFiles] = {}  # by topic id: the version that is in `_files`
+        self._differences: Differences | None = None  # changes when files come or go
         self._origins: dict[int, tuple[int, int]] = {}  # of these: topic id, and its `redacted_through` then
         self._logged_from: dict[int, tuple[int, Sequence[int]]] = {}  # by topic id, with its archive's index
-        self._backlogs: dict[int, tuple[tuple[int, TopicSettings], Backlog]] = {}  # with what they depend on
+        self._backlogs: dict[int, tuple[object, Backlog]] = {}  # with what they depend on
 
     async def look(self, limits: RetentionLimits) -> Facts:
-        """Return the facts, without those of limits: see `look_at_limits`."""
+        """Return the facts."""
         machine, log, now_ms = self._machine, self._log, self._consensus.retention_time_ms
         self.problems = []
         if self._rewinds != (rewinds := tuple(machine.clock_changes.rewinds)):
             self._rewinds, self._segments, self._files, self._backlogs = rewinds, {}, {}, {}
+            self._listed, self._last_front = {}, ((), [])
         bases = log.bases
         first = bisect_left(bases, machine.log_start, hi=len(bases) - 1)
         facts = Facts(
@@ -69,32 +83,17 @@ class Survey:
             free_bytes=log.free_bytes + log.reserve_bytes,
             purges=sorted(set(self._purges(now_ms - int(limits.reclaim_within_s * 1000)))),
             archived_at=machine.archives.changed_at,
-            looks_at_limits=False,
         )
         if planner.uses_segments(facts):
             facts.front = await self._front(bases[first : first + 2 * FRONT_SEGMENTS])
             facts.usage = await self._renewed_usage(bases[first:])
-        facts.topics = await self._topics({run.topic_id for each in facts.front for run in each.runs})
+        if limits.size_bytes is not None and facts.feature_level >= CLEANER_LEVEL:
+            await self._overhead.add_to(facts)
+        facts.topics = await self._topics(self._front_topics if facts.front else set())
         facts.files = await self._intact_files(facts)
         await self._add_backlogs(facts)
+        self.problems += await self._limits.add_to(facts)
         return facts
-
-    async def look_at_limits(self, facts: Facts) -> None:
-        """Add what the limits of topics, and the age limit of the log, depend on."""
-        facts.looks_at_limits = True
-        age_ms = int((facts.limits.age_s or 0) * 1000)
-        for topic in facts.topics.values():
-            settings, partitions = topic.settings, range(len(topic.starts))
-            is_archived = bool(age_ms and topic.archived.files and not settings.is_compacted)
-            if not (settings.retention_ms or settings.retention_bytes or is_archived):
-                continue
-            with suppress(Damaged, NotHere):  # a corrupt file has raised its own alarm, and is repaired
-                if settings.retention_ms:
-                    topic.young_from = await self._young_from(topic, facts.now_ms - settings.retention_ms)
-                if is_archived:
-                    topic.log_young_from = await self._young_from(topic, facts.now_ms - age_ms)
-                if settings.retention_bytes:
-                    topic.shares = [await self._shares(topic, partition) for partition in partitions]
 
     def unremoved(self) -> dict[int, int]:
         """Return by topic id how far the redactions are gone from replaced files that are still here."""
@@ -111,7 +110,7 @@ class Survey:
         if redactions.deleted_before and redactions.deleted_ms <= deleted_before_ms:
             yield redactions.deleted_before
 
-    def _times(self, view: SealedView) -> tuple[int, int]:
+    def _times(self, view: SealedView | FileSummary | SegmentTimes) -> tuple[int, int]:
         """Return the first and last append time of a file. One that spans a rewind was written after it."""
         first_ms, last_ms, index = view.first_append_time_ms, view.last_append_time_ms, view.next_base - 1
         return rewound_ms(self._rewinds, index, first_ms), rewound_ms(self._rewinds, index, last_ms)
@@ -119,15 +118,20 @@ class Survey:
     # Segments
 
     async def _front(self, bases: Sequence[int]) -> list[Segment]:
+        if bases == self._last_front[0] and not self._log.fenced:
+            return self._last_front[1]
         front: list[Segment] = []
+        is_complete = True
         size = runs = 0
         for base, next_base in pairwise(bases):
             segment = self._segments.get(base) or await self._segment(base)
             if segment is None:
+                is_complete = False
                 break
             has_state = self._log.has_state(next_base)
             if segment.is_boundary and not has_state:
                 self._log.miss_state(next_base)  # no peer may have it: the next state will do, too
+                is_complete = False
             front.append(segment._replace(is_boundary=has_state))
             self._segments[base] = segment
             size, runs = size + segment.size, runs + len(segment.runs)
@@ -136,21 +140,32 @@ class Survey:
             ):
                 break
         self._segments = {each.base: self._segments[each.base] for each in front}
+        self._front_topics = {run.topic_id for each in front for run in each.runs}
+        self._last_front = bases if is_complete else (), front
         return front
 
     async def _segment(self, base: int) -> Segment | None:
         """Return None if the segment's view is not on disk yet, or corrupt, or was dropped meanwhile."""
-        await asyncio.sleep(0)
-        if not self._log.has_view(base):
-            return None
         try:
-            view = self._log.open_view(base)
+            if (view := await self._view(base)) is None:
+                return None
             runs = [Run(*key, end, size) for key, end, size in view.ends()]
         except Damaged as damage:
             self.problems.append(f"{damage.file} is corrupt")
             return None
         times = self._times(view)
         return Segment(base, view.next_base, self._log.size_of(base), *times, runs, view.is_before_state)
+
+    async def _view(self, base: int) -> SealedView | None:
+        """Open a view without evicting those of readers. Raises Damaged."""
+        log = self._log
+
+        def lookup() -> SealedView | None:
+            if base < log.first_index or not log.has_view(base):
+                return None
+            return log.views.loader.load(("survey", base), partial(log.open_view, base))
+
+        return await self._look_up(lookup)
 
     async def _renewed_usage(self, bases: Sequence[int]) -> list[Usage]:
         first, runs = bisect_left(bases, self._usage_base), 0
@@ -162,11 +177,7 @@ class Survey:
                 self._usage[base] = Usage(segment.next_base, segment.size, needed)
                 if (runs := runs + len(segment.runs)) >= USAGE_RUNS:
                     break
-        usage = []
-        for base in bases:
-            if base not in self._usage:
-                break
-            usage.append(self._usage[base])
+        usage = list(map(self._usage.__getitem__, takewhile(self._usage.__contains__, bases)))
         while self._usage and (oldest := next(iter(self._usage))) < bases[0]:
             del self._usage[oldest]
         return usage
@@ -190,8 +201,9 @@ class Survey:
         ]:
             if len(found) % _TURN == 0:
                 await asyncio.sleep(0)
+            facts = await self._look_up(partial(self._topic, topic))
             if machine.topics.with_id(topic.topic_id) is not None:
-                found[topic.topic_id] = self._topic(topic)
+                found[topic.topic_id] = facts
         self._logged_from = {each: known for each, known in self._logged_from.items() if each in found}
         return found
 
@@ -206,6 +218,8 @@ class Survey:
                 logged_from = [
                     views.offset_at_segment(topic_id, each, archived.next_base) for each in numbers
                 ]
+                if archived.running_compaction is not None:
+                    logged_from = highest(logged_from, archived.running_compaction.ends)
                 self._logged_from[topic_id] = archived.raft_index, logged_from
         return TopicFacts(
             topic_id,
@@ -220,84 +234,70 @@ class Survey:
 
     async def _intact_files(self, facts: Facts) -> dict[int, File]:
         archive = self._log.archive
-        for sum_ in self._origins.keys() - archive.here:
-            self._files.pop(sum_, None)
-            del self._origins[sum_]
+        if self._differences is not (differences := archive.differences):
+            self._differences = differences
+            for sum_ in self._origins.keys() - archive.here:
+                self._files.pop(sum_, None)
+                del self._origins[sum_]
+        known, self._listed = self._listed, {}
         for topic in facts.topics.values():
-            for archived in filter(None, (topic.archived, topic.archived.before)):
-                for sum_, size in zip(archived.files, archived.sizes, strict=True):
-                    if sum_ not in self._files:
-                        with suppress(Damaged, NotHere):
-                            self._files[sum_] = self._file(sum_, size)
-                            self._origins[sum_] = topic.topic_id, archived.redacted_through
-                        await asyncio.sleep(0)
+            if topic.archived is not NOT_ARCHIVED:
+                files = await self._look_up(partial(archive.catalogue.topic, topic.topic_id, topic.archived))
+                if known.get(topic.topic_id) is not files:
+                    await self._add_files(topic.topic_id, files)
+                self._listed[topic.topic_id] = files
         if not (fenced := self._log.fenced):
             return self._files
         return {sum_: file for sum_, file in self._files.items() if archive_file(sum_) not in fenced}
 
-    def _file(self, sum_: int, size: int) -> File:
-        view = self._log.archive.open(sum_).view
-        ends = tuple(end for _, end in view.partitions())
-        return File(sum_, size, ends, *self._times(view), view.next_base)
+    async def _add_files(self, topic_id: int, files: TopicFiles) -> None:
+        for archived in filter(None, (files.archived, files.archived.before)):
+            for sum_, size in zip(archived.files, archived.sizes, strict=True):
+                if sum_ not in self._files and (summary := files.summaries.get(sum_)):
+                    _, replaces = self._log.archive.origins.get(sum_, (0, 0))
+                    self._files[sum_] = File(
+                        sum_,
+                        size,
+                        summary.ends,
+                        *self._times(summary),
+                        summary.next_base,
+                        summary.sizes,
+                        replaces,
+                    )
+                    self._origins[sum_] = topic_id, archived.redacted_through
+                    if len(self._files) % _TURN == 0:
+                        await asyncio.sleep(0)
 
     async def _add_backlogs(self, facts: Facts) -> None:
-        """Count what compacted topics have got. Each segment is opened once for all of them."""
+        """Count what compacted topics have in the log."""
         known, self._backlogs = self._backlogs, {}
-        topics = [topic for topic in facts.topics.values() if topic.settings.is_compacted]
-        waiting = defaultdict[int, list[TopicFacts]](list)  # by the next segment to count
-        for topic in topics:
+        for topic in (each for each in facts.topics.values() if each.settings.is_compacted):
             key, backlog = known.get(topic.topic_id, (None, None))
             if backlog is None or key != _depends_on(topic) or backlog.next_base < facts.log_start:
                 backlog = Backlog(max(topic.archived.next_base, facts.log_start))
-            topic.backlog = backlog
-            waiting[backlog.next_base].append(topic)
-        while waiting:
-            base = min(waiting)
-            with suppress(Damaged, OutOfLog):
-                for topic in self._counted(base, waiting.pop(base), facts.now_ms):
-                    assert topic.backlog is not None
-                    waiting[topic.backlog.next_base].append(topic)
-            await asyncio.sleep(0)
-        self._backlogs = {each.topic_id: (_depends_on(each), each.backlog) for each in topics if each.backlog}
-
-    def _counted(self, base: int, topics: Sequence[TopicFacts], now_ms: int) -> Iterator[TopicFacts]:
-        """Add a segment to the backlogs of the topics for which it is old enough, and yield these."""
-        if not self._log.has_view(base):
-            return
-        view = self._log.open_view(base)
-        first_ms, last_ms = self._times(view)
-        for topic in topics:
-            if last_ms <= now_ms - topic.settings.min_compaction_lag_ms:
-                assert topic.backlog is not None
-                size = sum(view.body_bytes(topic.topic_id, each) for each in range(len(topic.starts)))
-                since_ms = topic.backlog.since_ms or (first_ms if size else 0)
-                topic.backlog = Backlog(view.next_base, topic.backlog.size + size, since_ms)
-                yield topic
-
-    # Limits
-
-    async def _young_from(self, topic: TopicFacts, old_until_ms: int) -> list[int]:
-        """Return by partition the first offset that was appended after that time."""
-        offsets = []
-        for partition, (start, end) in enumerate(zip(topic.starts, topic.ends, strict=True)):
-            if start < end:
-                found = self._machine.views.offset_at_time(topic.topic_id, partition, old_until_ms + 1)
+            if backlog.next_base < facts.active_base:
                 await asyncio.sleep(0)
-            offsets.append(min(end, found[0]) if start < end and found else end)
-        return offsets
+                backlog = await self._look_up(partial(self._extended, backlog, topic, facts.now_ms))
+            topic.backlog = backlog
+            self._backlogs[topic.topic_id] = _depends_on(topic), backlog
 
-    async def _shares(self, topic: TopicFacts, partition: int) -> list[tuple[int, int]]:
-        shares: list[tuple[int, int]] = []
-        offset = topic.starts[partition]
-        while offset < topic.ends[partition]:
-            size, end = self._machine.views.segment_share(topic.topic_id, partition, offset)
-            if end <= offset:  # the topic was deleted meanwhile
-                return []
-            shares.append((size, end))
-            offset = end
-            await asyncio.sleep(0)
-        return shares
+    def _extended(self, backlog: Backlog, topic: TopicFacts, now_ms: int) -> Backlog:
+        """Add the sealed segments that are old enough, up to the first unreadable one."""
+        self._log.views.load_catalogue()
+        catalogue, end = self._log.views.catalogue, backlog.next_base
+        until_ms = now_ms - topic.settings.min_compaction_lag_ms
+        while (times := catalogue.times.get(end)) and (
+            times.last_append_time_ms <= until_ms or self._times(times)[1] <= until_ms
+        ):
+            end = times.next_base
+        if end == backlog.next_base:
+            return backlog
+        extents = (catalogue.extents((topic.topic_id, each)) for each in range(len(topic.starts)))
+        added, firsts = zip(*(each.in_segments(backlog.next_base, end) for each in extents), strict=True)
+        sizes = [sum(each) for each in zip_longest(backlog.sizes, added, fillvalue=0)]
+        first_ms = self._times(catalogue.times[min(firsts)])[0] if any(added) else 0
+        return Backlog(end, sum(sizes), backlog.since_ms or first_ms, sizes)
 
 
-def _depends_on(topic: TopicFacts) -> tuple[int, TopicSettings]:
-    return topic.archived.raft_index, topic.settings
+def _depends_on(topic: TopicFacts) -> tuple[int, int, TopicSettings]:
+    return topic.archived.next_base, len(topic.starts), topic.settings

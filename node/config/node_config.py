@@ -106,7 +106,7 @@ class LogConfig:
     segment_bytes: int
     segment_entries: int
     retention: RetentionLimits
-    scrub_bytes_per_s: int  # 0: never
+    scrub_bytes_per_s: int | None  # 0: never; None: derived from the size and the period
     scrub_period_s: float
     clean_bytes_per_s: int  # 0: this node compacts nothing
 
@@ -480,7 +480,7 @@ class _Builder:
             raise self._wrong("log.retention_bytes", "at least log.segment_bytes")
         if retention_age_s is not None and retention_age_s < _RETENTION_AGE_S_MIN:
             raise self._wrong("log.retention_age", "at least 1s")
-        scrub_bytes_per_s = 10**6 * self._required("log.scrub_mb_per_s", int)
+        scrub_mb_per_s = self._optional("log.scrub_mb_per_s", int)
         scrub_period_s = self._required("log.scrub_period", float)
         return LogConfig(
             segment_bytes=size,
@@ -492,7 +492,7 @@ class _Builder:
                 self._required("log.reclaim_within", float),
                 self._required("log.clean_undo", float),
             ),
-            scrub_bytes_per_s=scrub_bytes_per_s,
+            scrub_bytes_per_s=None if scrub_mb_per_s is None else 10**6 * scrub_mb_per_s,
             scrub_period_s=scrub_period_s,
             clean_bytes_per_s=10**6 * self._required("log.clean_mb_per_s", int),
         )

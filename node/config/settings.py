@@ -136,7 +136,10 @@ _TABLE = (
         "how long a compaction can be undone; its deleted records stay on disk until then",
     ),
     Setting(
-        "log.scrub_mb_per_s", parse_count, "4", "rate of background checksum verification in MB/s; 0: off"
+        "log.scrub_mb_per_s",
+        parse_count,
+        None,
+        "rate of background checksum verification in MB/s; 0: off; not set: 4 to 32, by data size",
     ),
     Setting(
         "log.clean_mb_per_s", parse_count, "32", "rate of compaction in MB/s while this node leads; 0: off"

@@ -54,20 +54,24 @@ class GroupViews:
         groups = sorted(self._machine.groups, key=lambda group: group.name)
         if (name := request.query_params.get("topic")) is not None:
             topic = self._machine.topics.named(name) if viewer.sees(name) else None
-            groups = [group for group in groups if topic is not None and topic.topic_id in group.topics]
+            groups = [
+                each async for each in paced(groups) if topic is not None and topic.topic_id in each.topics
+            ]
         found = [
-            await self._summary(group, viewer)
+            group
             async for group in paced(groups)
             if wanted in group.name.lower() and viewer.sees_group(group.name)
         ]
         if order != "name":
-            found.sort(key=lambda summary: -summary[order])
+            values = {group: (await self._summary(group, viewer))[order] async for group in paced(found)}
+            found.sort(key=values.__getitem__, reverse=True)
+        shown = [await self._summary(group, viewer) async for group in paced(found[query.rows(request)])]
         return JSONResponse(
             {
                 "applied_index": self._machine.applied_index,
                 "known": viewer is not UNKNOWN,
                 "count": len(found),
-                "groups": found[query.rows(request)],
+                "groups": shown,
             }
         )
 

@@ -1,6 +1,6 @@
 """TopicSizes: the stored bytes of topics, measured only while a viewer asks for them.
 
-Measuring visits each segment of each partition. So it goes on in the background, and a response has the sizes
+There may be thousands of partitions, so measuring continues in the background, and a response has the sizes
 that are known by then.
 """
 
@@ -33,6 +33,7 @@ class TopicSizes:
     def __init__(self, raft_group: RaftGroup) -> None:
         self._machine = raft_group.machine
         self._reader = raft_group.reader
+        self._lookups = raft_group.lookups
         self._sizes: dict[int, _Size] = {}
         self._version = self._machine.topics.version
         self._rounds: dict[bool, asyncio.Task[None]] = {}
@@ -77,7 +78,7 @@ class TopicSizes:
             async for number in paced(range(len(topic.partitions))):
                 place = Place(topic, number)
                 self._reader.check_topic(place)
-                size += (await self._reader.measure(place)).bytes
+                size += await self._lookups.size(place)
         except (Refusal, StorageError):  # deleted meanwhile, or a file waits for its repair
             self._sizes.pop(topic.topic_id, None)
         else:

@@ -1,23 +1,23 @@
 """TimeIndex: finds records by their own timestamps, which are in no order.
 
-It keeps the largest timestamp of each block of batches, so a search reads the rows of one block and decodes
-one batch. Of a columnar batch only the first and the last timestamp count for that.
+A search skips files by their largest timestamps in the catalogue, scans the rows of one file, and decodes one
+batch. Of a columnar batch only the first and the last timestamp count for that.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import AsyncIterator
+from functools import partial
+from heapq import heappop, heappush
 from typing import Final, NamedTuple
 
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place
 from quorumlog.proto.batch import decode_checked_batch
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.view import NO_TIMESTAMP, BatchRow, Span
 
-_BLOCK_ROWS: Final = 2_048
-_BLOCKS_MAX: Final = 100_000  # of all partitions: 15 MB
+_ROWS: Final = 128  # in one lookup
 
 
 class Found(NamedTuple):
@@ -27,80 +27,88 @@ class Found(NamedTuple):
     offset: int
 
 
-class _Block(NamedTuple):
-    largest_ms: int
-    first: int
-    end: int
-
-
 class TimeIndex:
     """See the module. All methods raise what Reader raises, and BatchError."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
         self._reader = raft_group.reader
-        # The full blocks, by topic id, partition and the topic's `thinned_at`; least recently used first.
-        self._blocks: OrderedDict[tuple[int, int, int], list[_Block]] = OrderedDict()
-        self._count = 0
+        self._views = raft_group.machine.views
 
     async def first_at(self, place: Place, timestamp_ms: int) -> Found | None:
         """Return the first record with at least this timestamp."""
-        for block in await self._blocks_of(place):
-            if block.largest_ms >= timestamp_ms:
-                async for row in self._rows(place, block.first, block.end):
+        offset, end = await self._reader.earliest(place), place.partition.next_offset
+
+        def next_file() -> Span | None:
+            return next(self._views.file_spans(*place.key, offset, timestamp_ms), None)
+
+        while offset < end and (file := await self._reader.look_up(next_file)):
+            async for block in self._blocks(place, file):
+                for row in await self._rows(place, block) if block.largest_ms >= timestamp_ms else ():
                     found = await self._records(place, row) if _largest_ms(row) >= timestamp_ms else []
                     if first := next((each for each in found if each.timestamp_ms >= timestamp_ms), None):
                         return first
+            offset = file.end
         return None
 
     async def largest(self, place: Place) -> Found | None:
-        """Return the first record with the largest timestamp."""
-        best: Found | None = None
-        for block in sorted(await self._blocks_of(place), key=lambda each: -each.largest_ms):
-            if best is not None and block.largest_ms <= best.timestamp_ms:
-                break
-            rows = [row async for row in self._rows(place, block.first, block.end)]
-            for row in sorted(rows, key=lambda each: -_largest_ms(each)):
-                if best is not None and _largest_ms(row) <= best.timestamp_ms:
-                    break  # earlier ones may have lost their largest record to redaction or trimming
-                found = [*filter(None, [best]), *await self._records(place, row)]
-                best = max(found, key=lambda each: each.timestamp_ms, default=None)
-        return best
+        """Return the first record with the largest timestamp.
 
-    async def _blocks_of(self, place: Place) -> list[_Block]:
-        key, start, end = (
-            (*place.key, place.topic.thinned_at),
-            place.partition.start_offset,
-            place.partition.next_offset,
+        The most promising candidate is split until it is a record: file, block, batch. Bounds may be too
+        high, since a batch may have lost its largest record to redaction or trimming.
+        """
+        start = await self._reader.earliest(place)
+        files = await self._reader.look_up(
+            lambda: list(self._views.file_spans(*place.key, start, NO_TIMESTAMP))
         )
-        blocks = [each for each in self._blocks.get(key, ()) if each.end > start]
-        first, count, largest_ms = blocks[-1].end if blocks else start, 0, -(2**63)
-        async for row in self._rows(place, first, end):
-            count, largest_ms = count + 1, max(largest_ms, _largest_ms(row))
-            if count == _BLOCK_ROWS:
-                blocks.append(_Block(largest_ms, first, row.next_offset))
-                first, count, largest_ms = row.next_offset, 0, -(2**63)
-        self._count += len(blocks) - len(self._blocks.pop(key, ()))
-        if blocks:
-            self._blocks[key] = blocks
-        while self._count > _BLOCKS_MAX:
-            self._count -= len(self._blocks.popitem(last=False)[1])
-        return [*blocks, _Block(largest_ms, first, end)]
+        heap: list[tuple[int, int, str, Span | BatchRow | Found]]
+        heap = sorted((-each.largest_ms, each.first, "file", each) for each in files)
+        while heap:
+            _, _, kind, best = heappop(heap)
+            if isinstance(best, Found):
+                return best
+            if isinstance(best, BatchRow):
+                records = await self._records(place, best)
+                if found := max(records, key=lambda each: each.timestamp_ms, default=None):
+                    heappush(heap, (-found.timestamp_ms, found.offset, "record", found))
+            elif kind == "block":
+                for row in await self._rows(place, best):
+                    heappush(heap, (-_largest_ms(row), row.base_offset, "batch", row))
+            else:
+                async for block in self._blocks(place, best):
+                    heappush(heap, (-block.largest_ms, block.first, "block", block))
+        return None
 
-    async def _rows(self, place: Place, offset: int, end: int) -> AsyncIterator[BatchRow]:
-        while (offset := max(offset, place.partition.start_offset)) < end:
-            selected = self._reader.select(place, offset, _BLOCK_ROWS * MAX_BYTES)
-            for _, row in selected.located:
-                if row.base_offset < end:
-                    yield row
-            offset = selected.next_offset
+    async def _blocks(self, place: Place, file: Span) -> AsyncIterator[Span]:
+        offset, largest_ms, thinned_at = file.first, NO_TIMESTAMP, place.topic.thinned_at
+        while (offset := max(offset, place.partition.start_offset)) < file.end:
             await asyncio.sleep(0)
+            blocks = await self._reader.look_up(partial(self._views.block_spans, *place.key, offset))
+            if not blocks:
+                return
+            for block in blocks:
+                offset, largest_ms = block.end, max(largest_ms, block.largest_ms)
+                yield block
+        if thinned_at == place.topic.thinned_at:  # an undo may have restored records meanwhile
+            scanned, start = file._replace(largest_ms=largest_ms), place.partition.start_offset
+            self._reader.look_up_now(partial(self._views.refine, *place.key, start, scanned))
+
+    async def _rows(self, place: Place, block: Span) -> list[BatchRow]:
+        rows: list[BatchRow] = []
+        offset = block.first
+        while (offset := max(offset, place.partition.start_offset)) < block.end:
+            lookup = partial(self._views.rows, *place.key, offset, _ROWS * MAX_BYTES, _ROWS, block.end)
+            if not (located := await self._reader.look_up(lookup)):
+                break
+            rows += (row for _, row in located)
+            offset = rows[-1].next_offset
+        return rows
 
     async def _records(self, place: Place, row: BatchRow) -> list[Found]:
         if (first := max(row.base_offset, place.partition.start_offset)) >= row.next_offset:
             return []
         found: list[Found] = []
-        for stored, body in await self._reader.batches(self._reader.select(place, first, 0)):
+        for stored, body in await self._reader.batches(await self._reader.select(place, first, 0)):
             loop, executor = asyncio.get_running_loop(), self._raft_group.executor
             found += await loop.run_in_executor(executor, _timestamps, stored, body, first)
         return found

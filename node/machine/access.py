@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.part import Handler, Part, Parts, Saved
-from quorumlog.node.machine.result import AccessChanged, Refused
+from quorumlog.node.machine.result import AccessChanged, Refused, table_full
 from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.identity import ROLES, is_name
@@ -64,7 +64,7 @@ class Access(Part):
 
     def _check_grant(self, grant: entry_pb2.Grant, _context: Context) -> Refused | None:
         if len(self.grants) >= MAX_GRANTS:
-            return _refused(f"grants: there are {MAX_GRANTS}, as many as may be")
+            return table_full("grants", f"grants: there are {MAX_GRANTS}, as many as may be")
         named = {role.name for role in self.roles}
         for role in grant.rights.roles:
             if role not in ROLES and role not in named:
@@ -100,7 +100,7 @@ class Access(Part):
         if role.name in ROLES:
             return _refused(f"role {role.name}: it is one of those that are always there")
         if len(self.roles) >= MAX_ROLES and not is_there:
-            return _refused(f"roles: there are {MAX_ROLES}, as many as may be")
+            return table_full("roles", f"roles: there are {MAX_ROLES}, as many as may be")
         for each in role.rights.roles:
             if each not in ROLES:
                 return _refused(f"role: expected {', '.join(ROLES)}, got {each[:64]!r}")
@@ -122,7 +122,7 @@ class Access(Part):
             if not user.verifiers:
                 return _refused(f"there is no user {user.name!r}")
             if len(self.users) >= MAX_USERS:
-                return _refused(f"users: at most {MAX_USERS}")
+                return table_full("users", f"users: at most {MAX_USERS}")
         if user.ByteSize() > MAX_BYTES:
             return _refused(f"user: at most {MAX_BYTES} bytes, got {user.ByteSize()}")
         if len({each.mechanism for each in user.verifiers}) < len(user.verifiers):

@@ -101,6 +101,8 @@ class Commands:
             raise UnknownEntry(f"entry {context.raft_index}: an operation that this build does not know")
         message, body = getattr(operation, name), context.next_body
         context.next_body += handler.body_size(message)
+        if name == "append":
+            self._appends.note_body(message, context)
         return handler, message, body
 
 

@@ -48,6 +48,11 @@ class CurrentKey(Part):
             return self._counts[self.key_id]
         return sum(partition.next_offset for topic in self._topics for partition in topic.partitions)
 
+    @property
+    def key_count(self) -> int:
+        """The number of keys whose encryptions are counted."""
+        return len(self._counts)
+
     def appended(self, key_id: int) -> None:
         """A batch with this key was appended."""
         if self.key_id is None:

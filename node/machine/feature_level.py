@@ -9,7 +9,9 @@ others have. So the level rises by an entry of its own, and only after every mem
               last compaction, and where they ended when they were restored; encryptions are counted;
               rewinds of the log's time, and steps of the cluster's clock; Kafka's batches, producers, groups
               and topic configs
-    level 4   the entry that raises the level carries the cluster's id, which the first release did not store
+    level 4   the entry that raises the level carries the cluster's id, which the first release did not store;
+              compaction in steps; topics note their last batch; the size limit counts derived files;
+              merged batches; timestamps in views; more groups and their expiry; recent producers are kept
 
 What a level brings is in one release at least; a new field of a known operation is a level, too.
 """
@@ -28,8 +30,12 @@ from quorumlog.proto.entry import UnknownEntry as UnknownEntry
 from quorumlog.proto.reason import Reason
 
 NEWEST_LEVEL: Final = 4
+CAPACITY_LEVEL: Final = 4  # more groups, the group expiry setting, and no eviction of recent producers
 KAFKA_LEVEL: Final = 3
+CLEANER_LEVEL: Final = 4
 BIRTH_ID_LEVEL: Final = 4
+TIMESTAMPS_LEVEL: Final = 4  # views store the largest timestamps, which an older node's scrub would reject
+MERGE_LEVEL: Final = 4  # archive files and backups may hold merged batches
 
 
 class FeatureLevel(Part):

@@ -21,6 +21,16 @@ class Refused:
     metadata: tuple[tuple[str, str], ...] = ()
     operation: int = 0  # number of the refused operation in its command
 
+    @property
+    def full_table(self) -> str:
+        """The name of the table whose limit caused the refusal, or an empty string."""
+        return dict(self.metadata).get("full", "")
+
+
+def table_full(table: str, problem: str, reason: Reason = Reason.BAD_REQUEST) -> Refused:
+    """Return the refusal for a table of capacity.py. `problem` states the limit."""
+    return Refused(reason, problem, (("full", table),))
+
 
 class LastTransaction(NamedTuple):
     """The newest transaction of a producer that was applied. Numbers begin at 1 in each epoch."""

@@ -7,8 +7,9 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from quorumlog.node.machine.context import Context
+from quorumlog.node.machine.feature_level import CAPACITY_LEVEL, FeatureLevel
 from quorumlog.node.machine.part import Handler, Part, Parts, Saved
-from quorumlog.node.machine.result import LogLimitSet, PolicySet, QuotaSet, Refused
+from quorumlog.node.machine.result import LogLimitSet, PolicySet, QuotaSet, Refused, table_full
 from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
@@ -36,7 +37,8 @@ class Quota(NamedTuple):
 class Settings(Part):
     """See the module."""
 
-    def __init__(self, _parts: Parts) -> None:
+    def __init__(self, parts: Parts) -> None:
+        self._level = parts[FeatureLevel]
         self.sync_policy: entry_pb2.SyncPolicy = entry_pb2.SYNC_ALWAYS
         self.quotas: tuple[Quota, ...] = ()  # ascending by their clients; replaced as a whole
         self.log_limits: Mapping[int, int] = {}  # by entry_pb2.LogLimit, ascending; replaced as a whole
@@ -70,7 +72,7 @@ class Settings(Part):
             problem = f"clients: expected 1 to {MAX_CLIENTS_BYTES} bytes without control characters"
             return Refused(Reason.BAD_REQUEST, problem)
         if len(self.quotas) >= MAX_QUOTAS and all(each.clients != clients for each in self.quotas):
-            return Refused(Reason.BAD_REQUEST, f"quotas: there are {MAX_QUOTAS}, as many as may be")
+            return table_full("quotas", f"quotas: there are {MAX_QUOTAS}, as many as may be")
         return None
 
     def _set_quota(self, setting: entry_pb2.SetQuota, _finding: None, _context: Context) -> QuotaSet:
@@ -80,7 +82,8 @@ class Settings(Part):
         return QuotaSet(quota.clients)
 
     def _check_limit(self, setting: entry_pb2.SetLogLimit, _context: Context) -> Refused | None:
-        if setting.limit not in entry_pb2.LogLimit.values():
+        is_too_new = setting.limit == entry_pb2.LOG_GROUP_EXPIRY_MS and self._level.level < CAPACITY_LEVEL
+        if is_too_new or setting.limit not in entry_pb2.LogLimit.values():
             return Refused(Reason.BAD_REQUEST, f"limit of the log: unknown: {setting.limit}")
         return None
 

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.machine.part import Handler, Part, Parts, Saved
-from quorumlog.node.machine.result import Refused, TopicConfigured, TopicCreated, TopicDeleted
+from quorumlog.node.machine.result import Refused, TopicConfigured, TopicCreated, TopicDeleted, table_full
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.reason import Reason
@@ -107,6 +107,7 @@ class Topic:
     thinned_at: int = 0  # raft index of the last entry that took out single records, or brought some back
     compacted_at: int = 0  # of the last compaction, from level 3 on: a backup may overlap a redaction
     restores: tuple[entry_pb2.RestoredEnds, ...] = ()  # only a restore writes them, into the first state
+    written_at: int = 0  # of the last entry with a batch for it, even a refused one; from level 4 on
 
 
 class FrozenTopic(NamedTuple):
@@ -120,6 +121,7 @@ class FrozenTopic(NamedTuple):
     thinned_at: int
     compacted_at: int
     restores: tuple[entry_pb2.RestoredEnds, ...]
+    written_at: int
 
     def to_state(self) -> entry_pb2.TopicState:
         """Return its form in a snapshot."""
@@ -135,6 +137,7 @@ class FrozenTopic(NamedTuple):
             thinned_at=self.thinned_at,
             compacted_at=self.compacted_at,
             restores=self.restores,
+            written_at=self.written_at,
         )
 
 
@@ -159,6 +162,7 @@ class Topics(Part):
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
+        self.on_deleted: Callable[[Topic, Context], None] = lambda topic, context: None  # for Redactions
         self._by_id: dict[int, Topic] = {}  # ascending: ids only rise
         self._by_name: dict[str, Topic] = {}
         self._partition_count = 0
@@ -223,12 +227,17 @@ class Topics(Part):
             return Refused(Reason.BAD_REQUEST, "an entry creates one topic: its raft index is the topic's id")
         return self.why_full(partitions)
 
+    @property
+    def partition_count(self) -> int:
+        """The number of partitions of all topics."""
+        return self._partition_count
+
     def why_full(self, partitions: int) -> Refused | None:
         """Return why the cluster cannot hold so many partitions more, or None."""
         if self._partition_count + partitions <= MAX_PARTITIONS:
             return None
         problem = f"partitions: the cluster holds {self._partition_count} of at most {MAX_PARTITIONS}"
-        return Refused(Reason.BAD_REQUEST, f"{problem}, {partitions} more do not fit")
+        return table_full("partitions", f"{problem}, {partitions} more do not fit")
 
     def create(self, topic_id: int, name: str, partitions: int, created_ms: int) -> Topic:
         """Add a topic that `check_creation` has no objection to."""
@@ -270,6 +279,7 @@ class Topics(Part):
                 topic.thinned_at,
                 topic.compacted_at,
                 topic.restores,
+                topic.written_at,
             )
             for topic in self
         ]
@@ -306,6 +316,7 @@ class Topics(Part):
     def _delete(self, deletion: entry_pb2.DeleteTopic, _finding: None, context: Context) -> TopicDeleted:
         topic_id = deletion.topic_id
         topic = self.delete(topic_id)
+        self.on_deleted(topic, context)
         for part in self._parts:
             part.forget_topic(topic_id, context)
         context.view.remove_topic(topic_id)
@@ -323,6 +334,7 @@ class Topics(Part):
             topic.partitions = [Partition(each.start_offset, each.next_offset) for each in state.partitions]
             topic.settings = UNLIMITED.changed(state.settings)
             topic.thinned_at, topic.compacted_at = state.thinned_at, state.compacted_at
+            topic.written_at = state.written_at
             topic.restores = tuple(map(deepcopy, state.restores))  # or they keep the whole snapshot alive
             self._add(topic)
 

@@ -200,6 +200,9 @@ class Metrics:
         scrub = status.scrub
         yield counter("scrubs", "Walks over all sealed segments that are finished.", [({}, scrub.walks)])
         yield counter("scrub_damaged_files", "Damaged files that scrubbing found.", [({}, scrub.found)])
+        yield gauge(
+            "scrub_overdue_seconds", "Time since a scrub should have completed.", [({}, scrub.overdue_s)]
+        )
 
     def _about_calls(self) -> Iterator[Metric]:
         calls = self._calls

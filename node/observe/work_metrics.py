@@ -13,12 +13,14 @@ from typing import Final
 
 from prometheus_client.core import Metric
 
+from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.observe.families import Labels, counter, gauge
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.rights import sees_all_topics
 from quorumlog.node.service.services import Services
+from quorumlog.node.service.slices import sliced
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PREFIX
 
@@ -38,7 +40,9 @@ class WorkMetrics:
     async def collect(self, caller: Caller) -> list[Metric]:
         """Return what the caller may see."""
         listing = caller.calling("GET /groups")  # not every role may know of groups
-        seen = [group for group in self._machine.groups if listing.sees_group(group.name)]
+        seen = [
+            group async for group in sliced(self._machine.groups, each_us=2) if listing.sees_group(group.name)
+        ]
         shown = _bounded(seen)
         lags: list[tuple[Labels, float]] = []
         states: list[tuple[Labels, float]] = []
@@ -54,8 +58,14 @@ class WorkMetrics:
             gauge("queue_records", "Jobs of a queue that are not done; only the leader knows.", states),
             *self._about_queues([group for group in shown if group.kind == entry_pb2.GROUP_QUEUE]),
             *self._about_the_cleaner(),
+            *self._about_tables(),
             *(self._about_quotas() if sees_all_topics(caller) else ()),  # they name other clients
         ]
+
+    def _about_tables(self) -> Iterator[Metric]:
+        rows = [({"table": each.name}, each) for each in tables(self._machine)]
+        yield gauge("state_table_used", "Usage of a bounded table.", [(at, each.used) for at, each in rows])
+        yield gauge("state_table_limit", "Limit of a bounded table.", [(at, each.limit) for at, each in rows])
 
     def _lags(self, group: Group, caller: Caller) -> Iterator[tuple[Labels, float]]:
         for topic_id in group.topics:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 LEASE_S: Final = 15.0  # after the last renewal: how long a killed backup delays the cleaner
-HOLD_S_MAX: Final = 3600.0  # enough to copy 180 GB at 50 MB/s
+HOLD_S_MAX: Final = 3600.0  # without progress; older releases report none, and copy 180 GB at 50 MB/s
 REST_S: Final = 300.0  # for the cleaner to catch up
 LEASES_MAX: Final = 64
 
@@ -19,13 +19,15 @@ LEASES_MAX: Final = 64
 class BackupLeases:
     """See the module.
 
-    - However backups follow each other, a hold lasts at most HOLD_S_MAX.
+    - However backups follow each other, a hold admits new leases only for HOLD_S_MAX.
+    - After that, a lease lasts until HOLD_S_MAX after its backup's last progress.
     - A hold ends only with REST_S in which no lease is held. Shorter gaps count towards its length.
     """
 
     def __init__(self, now_s: Callable[[], float]) -> None:
         self._now_s = now_s
         self._expiry_s: dict[int, float] = {}  # by lease id
+        self._progressed_s: dict[int, float] = {}  # by lease id
         self._hold_began_s = -math.inf
         self._released_s = -math.inf  # when a lease last ended
 
@@ -34,14 +36,22 @@ class BackupLeases:
         """Whether a backup holds a lease now."""
         return any(expiry_s > self._now_s() for expiry_s in self._expiry_s.values())
 
-    def renew(self, lease_id: int) -> bool:
+    @property
+    def problems(self) -> list[str]:
+        """The reason for an alarm, if the cleaner has waited for long."""
+        is_long = self.is_held and self._now_s() > self._hold_began_s + HOLD_S_MAX
+        return ["a backup has postponed retention and compaction for over an hour"] if is_long else []
+
+    def renew(self, lease_id: int, *, has_progressed: bool = False) -> bool:
         """Take or extend a lease. False: the cleaner has waited long enough, or there are too many."""
         now_s = self._now_s()
         for expired in [each for each, expiry_s in self._expiry_s.items() if expiry_s <= now_s]:
             self.release(expired)
         if not self._expiry_s and now_s >= self._released_s + REST_S:
             self._hold_began_s = now_s
-        expiry_s = min(now_s + LEASE_S, self._hold_began_s + HOLD_S_MAX)
+        if has_progressed and lease_id in self._expiry_s:
+            self._progressed_s[lease_id] = now_s
+        expiry_s = min(now_s + LEASE_S, self._progressed_s.get(lease_id, self._hold_began_s) + HOLD_S_MAX)
         if expiry_s <= now_s or (lease_id not in self._expiry_s and len(self._expiry_s) >= LEASES_MAX):
             return False
         self._expiry_s[lease_id] = expiry_s
@@ -49,5 +59,6 @@ class BackupLeases:
 
     def release(self, lease_id: int) -> None:
         """End a lease, if there is one."""
+        self._progressed_s.pop(lease_id, None)
         if lease_id in self._expiry_s:
             self._released_s = max(self._released_s, min(self._expiry_s.pop(lease_id), self._now_s()))

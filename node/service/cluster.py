@@ -53,7 +53,7 @@ class FigureService:
             if traffic.records_out:
                 figures.records_out[topic_id] = traffic.records_out
                 figures.bytes_out[topic_id] = traffic.bytes_out
-        for group in self._raft_group.machine.groups:
+        for group in self._raft_group.machine.groups.active():
             if group.kind == entry_pb2.GROUP_QUEUE and (totals := self._queues.totals(group)) is not None:
                 figures.queues.add(group_id=group.group_id, **totals._asdict())
 

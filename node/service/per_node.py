@@ -6,6 +6,7 @@ import asyncio
 import platform
 import sys
 from bisect import bisect_left, bisect_right
+from collections.abc import AsyncIterator
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -16,7 +17,10 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.proto import service_pb2
 from quorumlog.proto.checksum import crc32c
+from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
+from quorumlog.storage.archive.archive import archive_file
+from quorumlog.storage.check import FileCheck
 from quorumlog.storage.errors import Damaged, OutOfLog
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
@@ -27,12 +31,14 @@ _BYTES_PER_S = 64 * 10**6  # if the caller names no rate: a fraction of what a d
 _BYTES_PER_S_MAX = 10**9
 _BYTES_PER_S_MIN = 64 * 1024
 _STEP_COST = 512 * 1024
+_ARRIVAL_S: Final = 3.0  # how long a check waits for archive files that the node is still fetching
+_POLL_S: Final = 0.05
 PIECE_BYTES: Final = 1 << 20
 FILES_MAX: Final = 10_000
 
 
 class SegmentChecksums:
-    """Reads, verifies and checksums this node's segments, for `quorumlog verify` to compare replicas.
+    """Verifies this node's segments and archive files, for `quorumlog verify` to compare replicas.
 
     Only applied entries count, since later ones may still be replaced. It serves one caller at a time, and
     reads in a thread at a limited rate.
@@ -65,6 +71,41 @@ class SegmentChecksums:
                 answer = await _sum_part(log, base, last, rate)
                 if answer is not None:
                     await call.write(answer.SerializeToString())
+            if request.with_archive:
+                async for checked in _check_archive(log, rate):
+                    await call.write(checked.SerializeToString())
+
+
+async def _check_archive(log: Log, rate: int) -> AsyncIterator[service_pb2.SegmentSum]:
+    """Yield the result for each archive file. Its name is its checksum, so intact replicas are equal."""
+    archive = log.archive
+    listed = {each for topic in archive.topics.values() for each in topic.all_files}
+    deadline = Deadline.after(_ARRIVAL_S)
+    for sum_ in sorted(listed, key=lambda each: (each not in archive.here, each)):
+        file, error = archive_file(sum_), ""
+        while not (log.has_file(file) or deadline.is_over):  # noqa: ASYNC110 - no event reports an arrival
+            await asyncio.sleep(_POLL_S)
+        was_here = log.has_file(file)  # one that arrives during the check must not be fenced
+        try:
+            await _check(log, file, rate)
+        except Damaged as damage:
+            if was_here and log.has_file(file):
+                log.report(damage)
+            elif sum_ not in archive.differences.lacking:
+                continue  # it was deleted or has arrived meanwhile
+            error = damage.reason
+        yield service_pb2.SegmentSum(archive_file=file.name, error=error)
+    yield service_pb2.SegmentSum(archive_checked=True)
+
+
+async def _check(log: Log, file: SealedFile, rate: int) -> FileCheck:
+    """Read a sealed file from the disk, in a thread. Raises Damaged or OutOfLog."""
+    check = await asyncio.to_thread(log.begin_check, file)
+    await asyncio.to_thread(check.file.forget_cache)
+    while not check.is_done:
+        cost = await asyncio.to_thread(check.step, _STEP_COST)
+        await asyncio.sleep(cost / rate)
+    return check
 
 
 async def _sum(log: Log, base: int, last_index: int, rate: int) -> service_pb2.SegmentSum | None:
@@ -75,10 +116,7 @@ async def _sum(log: Log, base: int, last_index: int, rate: int) -> service_pb2.S
         if not log.has_file(file):
             continue
         try:
-            check = await asyncio.to_thread(log.begin_check, file)
-            while not check.is_done:
-                cost = await asyncio.to_thread(check.step, _STEP_COST)
-                await asyncio.sleep(cost / rate)
+            check = await _check(log, file, rate)
         except OutOfLog:
             return None
         except Damaged as damage:
@@ -141,7 +179,7 @@ class StateExport:
         if request.lease_step == service_pb2.LEASE_STEP_RELEASE:
             self._leases.release(request.lease_id)
         elif request.lease_id and self._consensus.is_leader:
-            is_leased = self._leases.renew(request.lease_id)
+            is_leased = self._leases.renew(request.lease_id, has_progressed=request.has_progressed)
         if request.lease_step != service_pb2.LEASE_STEP_TAKE:
             await call.write(service_pb2.StatePiece(is_leased=is_leased).SerializeToString())
             return

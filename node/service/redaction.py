@@ -49,7 +49,7 @@ async def _fetched(
     reader: Reader, place: Place, offset: int, max_bytes: int
 ) -> tuple[list[service_pb2.FetchedBatch], int]:
     """Return batches from `offset` on, and the offset after them."""
-    selected = reader.select(place, offset, max_bytes)
+    selected = await reader.select(place, offset, max_bytes)
     response = service_pb2.FetchResponse.FromString(await reader.message(selected))
     return list(response.batches), max(selected.next_offset, offset + 1)
 

@@ -13,6 +13,7 @@ from quorumlog.node.service.appending.produce_stream import ProduceStreams
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import TransactService
 from quorumlog.node.service.call import Handler, WriteRouter, handlers_of
+from quorumlog.node.service.capacity_watch import CapacityWatch
 from quorumlog.node.service.clock_watch import ClockWatch
 from quorumlog.node.service.cluster import ClusterService, FigureService, StatusSource
 from quorumlog.node.service.duties import Duties
@@ -58,6 +59,7 @@ class Services:
         keys = KeyService(raft_group, router, statuses)
         self.cleaner = Cleaner(raft_group, config.log)
         self.classic = ClassicKeeper(raft_group)
+        self._capacity = CapacityWatch(raft_group)
         self.duties = Duties(
             raft_group.consensus, keeper, keys, self.cleaner, ClockWatch(raft_group), self.classic
         )
@@ -89,4 +91,5 @@ class Services:
         self.fetch.stop()
         self.produce_streams.stop()
         self.group_streams.stop()
+        self._capacity.stop()
         self.duties.stop()

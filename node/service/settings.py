@@ -11,6 +11,7 @@ from typing import Final
 from quorumlog.node.config.node_config import Config, ShownSetting
 from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS
+from quorumlog.node.machine.feature_level import CAPACITY_LEVEL
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -18,12 +19,14 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import raft_index_after, token_at
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.clock_watch import rewind
+from quorumlog.node.service.group.expiry import UNUSED_MS
 from quorumlog.node.service.rights import audit_request
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 SYNC: Final = "log.sync"
+GROUP_EXPIRY: Final = "groups.expires_after"
 REWIND: Final = "log.time", "now"  # key and value that set the log's time back to the cluster's clock
 LIMITS: Final[Mapping[str, entry_pb2.LogLimit]] = {
     "log.retention_bytes": entry_pb2.LOG_RETENTION_BYTES,
@@ -103,8 +106,26 @@ class SettingsService:
         )
         return service_pb2.DescribeSettingsResponse(
             node_id=self._config.node_id,
-            settings=[sync, *map(self._described, self._config.settings)],
+            settings=[sync, *map(self._described, self._config.settings), self._group_expiry()],
         ).SerializeToString()
+
+    def _group_expiry(self) -> service_pb2.Setting:
+        agreed = self._machine.log_limits.get(entry_pb2.LOG_GROUP_EXPIRY_MS)
+        return service_pb2.Setting(
+            key=GROUP_EXPIRY,
+            value=NONE if agreed == 0 else duration_text(agreed or UNUSED_MS),
+            source=DEFAULT if agreed is None else "the cluster",
+            help="delete a group and its offsets after this long without use, unless it has its own expiry",
+            replicated=True,
+        )
+
+    def _set_group_expiry(self, value: str) -> entry_pb2.Operation:
+        if 0 < self._machine.feature_level < CAPACITY_LEVEL:
+            problem = f"{GROUP_EXPIRY} needs feature level {CAPACITY_LEVEL}: run `quorumlog cluster upgrade`"
+            raise Refusal(Reason.UNSUPPORTED, problem)
+        after_ms = self._limit("log.retention_age", value)  # it takes the same values
+        limit = entry_pb2.SetLogLimit(limit=entry_pb2.LOG_GROUP_EXPIRY_MS, value=after_ms)
+        return entry_pb2.Operation(set_log_limit=limit)
 
     def _described(self, own: ShownSetting) -> service_pb2.Setting:
         """Return a setting as it counts: the cluster's, if it has one."""
@@ -124,12 +145,14 @@ class SettingsService:
         try:
             if key == SYNC:
                 return _sync(value)
+            if key == GROUP_EXPIRY:
+                return self._set_group_expiry(value)
             if key in LIMITS:
                 limit = entry_pb2.SetLogLimit(limit=LIMITS[key], value=self._limit(key, value))
                 return entry_pb2.Operation(set_log_limit=limit)
         except BadValue as error:
             raise Refusal(Reason.BAD_REQUEST, f"{key}: {error}, got {value[:64]!r}") from error
-        shared = [SYNC, *LIMITS]
+        shared = [SYNC, *LIMITS, GROUP_EXPIRY]
         if key in SETTINGS:
             problem = f"{key}: each node has its own, in its configuration; shared are {', '.join(shared)}"
         else:

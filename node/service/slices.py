@@ -6,7 +6,10 @@ Work is estimated instead of timed, which keeps simulated runs repeatable. A sma
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from collections.abc import AsyncIterator, Iterable
+from typing import Final, TypeVar
+
+T = TypeVar("T")
 
 SLICE_US: Final = 2_000  # another client's write needs about ten turns of the event loop
 
@@ -25,3 +28,11 @@ class Slices:
         if self._spent_us >= SLICE_US:
             self._spent_us = 0
             await asyncio.sleep(0)
+
+
+async def sliced(items: Iterable[T], each_us: int) -> AsyncIterator[T]:
+    """Iterate over a copy of `items`, counting the same work for each."""
+    slices = Slices()
+    for item in list(items):
+        await slices.spend(each_us)
+        yield item

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
@@ -28,8 +26,6 @@ from quorumlog.proto.identity import AUDIT_TOPIC
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
-from quorumlog.storage.log import Log
-from quorumlog.storage.view import ActiveView, SealedView
 
 _T = TypeVar("_T")
 _AUDITED_OFFSETS = 1_000  # a key may have a million values
@@ -46,6 +42,7 @@ class TopicService:
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._reader = raft_group.reader
+        self._lookups = raft_group.lookups
         self._freshness = raft_group.freshness
         self._router = router
 
@@ -245,11 +242,8 @@ class TopicService:
             lambda: self._reader.topic(request.name), deadline_of(call, WAIT_S)
         )
         partitions = [
-            await self._reader.measure(Place(topic, number)) for number in range(len(topic.partitions))
+            await self._lookups.measure(Place(topic, number)) for number in range(len(topic.partitions))
         ]
-        dead = await dead_bytes(topic, self._raft_group.log)
-        for each in partitions:
-            each.dead_bytes = dead[each.partition]
         return service_pb2.MeasureTopicResponse(partitions=partitions).SerializeToString()
 
     async def _fresh(
@@ -314,36 +308,3 @@ def _empty(request: service_pb2.CreateTopicRequest, topic_id: int) -> service_pb
     """Return the description of a topic that another caller deleted right after its creation."""
     partitions = [service_pb2.PartitionDescription(partition=number) for number in range(request.partitions)]
     return service_pb2.TopicDescription(name=request.name, topic_id=topic_id, partitions=partitions)
-
-
-async def dead_bytes(topic: Topic, log: Log) -> Counter[int]:
-    """Return the bytes per partition that are still on disk but no longer readable. Raises Damaged.
-
-    Like a partition's size they are counted by whole files, so each batch counts as one or the other.
-    """
-    dead = Counter[int]()
-
-    def count(view: ActiveView | SealedView, *, is_replaced: bool) -> bool:
-        """Count a file; return whether later ones may have dead bytes, too."""
-        has_more = is_replaced
-        for number, partition in enumerate(topic.partitions):
-            end = view.next_offset(topic.topic_id, number) or 0
-            if is_replaced or end <= partition.start_offset:
-                dead[number] += view.body_bytes(topic.topic_id, number)
-            has_more |= end < partition.start_offset
-        return has_more
-
-    archived = log.archive.topics.get(topic.topic_id)
-    if archived is not None:
-        in_use = set(archived.files)
-        for file in set(archived.all_files):
-            if file in log.archive.here:
-                count(log.archive.open(file).view, is_replaced=file not in in_use)
-                await asyncio.sleep(0)
-    for base in log.bases:
-        if base >= log.first_index and log.has_view(base):
-            if not count(log.open_view(base), is_replaced=archived is not None and base < archived.next_base):
-                return dead
-            await asyncio.sleep(0)
-    count(log.views.active, is_replaced=False)
-    return dead

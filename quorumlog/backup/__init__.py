@@ -3,7 +3,8 @@
     backups/<id>.json       one backup: which files it consists of
     files/<sum>.data        records of one topic, in the archive's format; a later backup uses them again
     files/<sum>.state       everything else: topics, groups and their offsets, producers, quotas
-    unfinished/<birth id>.json   the topics that an interrupted backup has finished
+    unfinished/<birth id>.json   the files that an interrupted backup has finished
+    rotation/<birth id>     which reused file is reread next
     locks/                  the backups and the prune that are running
 
     target.py            where the files are: a directory, or a bucket of an S3-compatible store
@@ -13,6 +14,7 @@
     cluster_reader.py      a running cluster
     directory_reader.py    the data directory of a node that does not run
     memory_files.py      holds a file on its way to or from the target
+    rotation.py          chooses the reused files to reread
     pruner.py            deletes old ones
     lock.py              keeps backups and a prune apart
     checker.py           reads one from end to end

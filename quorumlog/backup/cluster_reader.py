@@ -13,14 +13,17 @@ from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base import errors
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.node_route import NodeRoute
+from quorumlog.node.machine.feature_level import MERGE_LEVEL
 from quorumlog.node.raft_group.backup_leases import LEASE_S
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.proto.token import NO_TOKEN, Token
 
 FETCH_BYTES: Final = 8 << 20
 FIRST_FETCH_BYTES: Final = 256 << 10  # two seconds at 1 Mbit/s
 FETCH_S: Final = 2.0  # fetches grow while they take less, and shrink while they take more
 RENEW_S: Final = LEASE_S / 4  # a renewal may fail without ending the lease
+RETRY_S: Final = 0.2  # between attempts to read the state during an election
 
 
 class ClusterReader:
@@ -33,9 +36,11 @@ class ClusterReader:
         self._connection = connection_of(client)  # only it has batches as they are stored
         self._token = NO_TOKEN
         self._lease_id = 0
+        self._has_progressed = False  # since the last renewal
         self._fetch_bytes = FIRST_FETCH_BYTES
         self._leader = NodeRoute("")
         self.overtaken: set[int] = set()
+        self._encodings: tuple[int, ...] = ()
         self.is_leased = False
 
     @asynccontextmanager
@@ -67,8 +72,12 @@ class ClusterReader:
         piece = None
         if self._leader.address:
             request = service_pb2.ReadStateRequest(
-                lease_id=self._lease_id, lease_step=step, node_id=self._leader.node_id
+                lease_id=self._lease_id,
+                lease_step=step,
+                node_id=self._leader.node_id,
+                has_progressed=self._has_progressed,
             )
+            self._has_progressed = False
             with suppress(errors.QuorumlogError, TimeoutError):
                 stream = self._connection.open_consume(Target(self._leader.address), request)
                 try:
@@ -81,20 +90,35 @@ class ClusterReader:
     async def _find_leader(self) -> str:
         """Return the cluster's name."""
         status = await self._client.status()
+        if not status.leader_id:
+            raise errors.NoLeader("a backup needs a leader, and the cluster has none")
         self._leader = await self._connection.route_to(status.leader_id)
         return status.cluster
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a state with all that was acknowledged before."""
-        cluster = await self._find_leader()
-        state = entry_pb2.StateSnapshot.FromString(await self._read_state())
+        cluster, state = await self._state_of_leader()
         # A new cluster gets its id with its first membership. One of the first release may have none.
         if not state.membership:
             await self._connection.cluster_id()
-            state = entry_pb2.StateSnapshot.FromString(await self._read_state())
+            cluster, state = await self._state_of_leader()
         self._token = Token.of(state.birth_id, {0: state.raft_index})
         self.overtaken = set()
+        # The level may rise during the backup. Older releases go by that of its state.
+        self._encodings = (ENCODING_MERGED,) if state.feature_level >= MERGE_LEVEL else ()
         return cluster, state
+
+    async def _state_of_leader(self) -> tuple[str, entry_pb2.StateSnapshot]:
+        """Read the state. Retries through a failover, which the client does not do for streams."""
+        deadline = self._connection.deadline()
+        while True:
+            try:
+                cluster = await self._find_leader()
+                return cluster, entry_pb2.StateSnapshot.FromString(await self._read_state())
+            except errors.QuorumlogError as error:
+                if not error.retriable or deadline.is_over:
+                    raise
+            await asyncio.sleep(RETRY_S)
 
     async def _read_state(self) -> bytes:
         request = service_pb2.ReadStateRequest(lease_id=self._lease_id, node_id=self._leader.node_id)
@@ -112,6 +136,7 @@ class ClusterReader:
         self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
         """Yield the batches of a partition up to an offset, less what has gone since."""
+        split_until = 0  # the node splits a merged batch that crosses either end of the range
         while offset < end:
             request = service_pb2.FetchRequest(
                 topic=topic.name,
@@ -122,6 +147,7 @@ class ClusterReader:
                 consistency=service_pb2.CONSISTENCY_SESSION,
                 after=[self._token],
                 as_stored=True,
+                encodings=self._encodings if offset >= split_until else (),
             )
             try:
                 response = await self._fetch(request)
@@ -134,14 +160,20 @@ class ClusterReader:
             for batch in response.batches:
                 if batch.base_offset >= end:
                     return
+                after = batch.base_offset + batch.header.span
+                if batch.header.encoding == ENCODING_MERGED and (batch.base_offset < offset or after > end):
+                    split_until = after
+                    break
                 yield batch
-                offset = max(offset, batch.base_offset + batch.header.span)
-            offset = max(offset, response.next_offset)
+                offset = max(offset, after)
+            else:
+                offset = max(offset, response.next_offset)
 
     async def _fetch(self, request: service_pb2.FetchRequest) -> service_pb2.FetchResponse:
         """Fetch, and fit the size of the next request to the speed of the link."""
         began_s = time.monotonic()
         response: service_pb2.FetchResponse = await self._connection.call(request)
+        self._has_progressed = True
         if time.monotonic() - began_s > FETCH_S:
             self._fetch_bytes = max(FIRST_FETCH_BYTES, self._fetch_bytes // 2)
         elif 2 * sum(len(batch.body) for batch in response.batches) > self._fetch_bytes:

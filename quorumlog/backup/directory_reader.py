@@ -72,7 +72,7 @@ class DirectoryReader:
         place = Place(found, partition)
         while (offset := self._after_lost_gap(place, offset)) < end:
             try:
-                selected = self._reader.select(place, offset, MAX_BYTES)
+                selected = await self._reader.select(place, offset, MAX_BYTES)
                 message = await self._reader.message(selected, as_stored=True)
             except Refusal as refusal:  # files of the archive that this node still lacked
                 raise BackupError(f"the directory is not complete: {refusal}") from refusal

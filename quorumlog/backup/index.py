@@ -12,6 +12,7 @@ from typing import Any, Final
 from quorumlog.proto.checksum import crc32c
 
 FORMAT: Final = 2  # format 1 has no checksum
+MERGED_FORMAT: Final = 3  # the same fields; it makes releases that cannot read feature level 4 refuse
 ID: Final = re.compile(r"\d{8}T\d{9}Z")
 FILES: Final = "files"
 
@@ -89,7 +90,7 @@ class Backup:
             fields = json.loads(content)
             if "crc32c" in fields and fields.pop("crc32c") != _checksum(fields):
                 raise BackupError("the index is corrupt: its checksum does not match")
-            if fields["format"] not in (1, FORMAT):
+            if fields["format"] not in (1, FORMAT, MERGED_FORMAT):
                 raise BackupError("a newer quorumlog has made this backup")
             topics = tuple(_topic(each) for each in fields.pop("topics"))
             return cls(**{**fields, "state": _file(fields["state"]), "topics": topics})

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence, Set
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence, Set
+from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from dataclasses import replace
 from itertools import zip_longest
 from pathlib import Path
@@ -14,10 +14,12 @@ from typing import Final, Protocol
 
 from quorumlog.backup.catalogue import UNFINISHED, backup_ids, index_name, read_index
 from quorumlog.backup.checker import is_intact
-from quorumlog.backup.index import FORMAT, Backup, BackupError, BackupFile, BackupTopic
+from quorumlog.backup.index import FILES, FORMAT, MERGED_FORMAT, Backup, BackupError, BackupFile, BackupTopic
 from quorumlog.backup.lock import Lock
 from quorumlog.backup.memory_files import MemoryFiles
+from quorumlog.backup.rotation import Rotation
 from quorumlog.backup.target import FILES_AT_ONCE, Target
+from quorumlog.node.machine.feature_level import MERGE_LEVEL, TIMESTAMPS_LEVEL
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.archive.order import CondenseOrder
 from quorumlog.storage.archive.writer import ArchiveWriter
@@ -88,6 +90,9 @@ class BackupMaker:
         self._writes: deque[tuple[asyncio.Future[None], int]] = deque()  # in flight, with their sizes
         self._copied: dict[int, BackupTopic] = {}  # by the attempt before
         self._urgent: set[int] = set()  # topics that retention has overtaken: they are read first
+        self._sizes: dict[str, int] = {}  # of the files in the target, as listed
+        self._rotation: Rotation | None = None
+        self._to_reread: set[str] = set()
 
     async def make(self) -> Backup:
         """Make a backup. After an interruption a new one goes on with what was finished.
@@ -121,6 +126,8 @@ class BackupMaker:
             self._target.delete(index_name(backup.id))
             raise
         self._target.delete(_unfinished(backup))
+        if self._rotation is not None:  # only now: a failed backup has not replaced the corrupt files
+            self._rotation.save()
 
     async def _consistent(self, backup_id: str) -> Backup:
         """Copy the newest state and its records, until none of them was deleted meanwhile."""
@@ -153,32 +160,37 @@ class BackupMaker:
             time_ms=state.time_ms,
             state=await self._put_state(state),
             is_agreed=self._source.is_agreed,
+            format=MERGED_FORMAT if state.feature_level >= MERGE_LEVEL else FORMAT,
         )
-        known = self._copied or self._known_topics(backup)
+        known = self._copied or await asyncio.to_thread(self._prepare_reuse, backup)
         copied: dict[int, BackupTopic] = {}
+        resumable = dict(known)
         now_s = asyncio.get_running_loop().time
         noted_s = now_s()
         try:
             for topic in sorted(state.topics, key=lambda each: each.topic_id not in self._urgent):
-                copied[topic.topic_id] = await self._topic(topic, state, known.get(topic.topic_id))
-                if now_s() - noted_s >= NOTE_S:
-                    self._note(backup, copied)
-                    noted_s = now_s()
+                async with aclosing(self._topic(topic, state, known.get(topic.topic_id))) as steps:
+                    async for so_far in steps:
+                        copied[topic.topic_id] = so_far
+                        if topic.topic_id not in self._source.overtaken:  # else it has a gap
+                            resumable[topic.topic_id] = so_far
+                        if now_s() - noted_s >= NOTE_S:
+                            self._note(backup, resumable)
+                            noted_s = now_s()
             while self._writes:
                 await self._writes.popleft()[0]
         except BaseException:
             await asyncio.gather(*(write for write, _ in self._writes), return_exceptions=True)
             with suppress(BackupError, OSError):
-                self._note(backup, copied)
+                self._note(backup, resumable)
             raise
         self._copied = copied
         return replace(backup, topics=tuple(copied[each.topic_id] for each in state.topics))
 
-    def _note(self, backup: Backup, copied: dict[int, BackupTopic]) -> None:
-        """Tell the next backup which topics are finished, and have no hole."""
-        topics = tuple(each for each in copied.values() if each.topic_id not in self._source.overtaken)
-        if topics:
-            self._target.write(_unfinished(backup), replace(backup, topics=topics).to_json())
+    def _note(self, backup: Backup, topics: dict[int, BackupTopic]) -> None:
+        """Tell the next backup how far each topic is copied."""
+        if topics and backup.is_agreed:
+            self._target.write(_unfinished(backup), replace(backup, topics=tuple(topics.values())).to_json())
 
     async def _put_state(self, state: entry_pb2.StateSnapshot) -> BackupFile:
         content = state.SerializeToString(deterministic=True)
@@ -189,28 +201,44 @@ class BackupMaker:
         await asyncio.to_thread(self._target.write, file.name, content)
         return file
 
+    def _prepare_reuse(self, backup: Backup) -> dict[int, BackupTopic]:
+        """Return the topics to build on; list their files, and choose those to reread."""
+        known = self._known_topics(backup)
+        if known:
+            self._sizes = self._target.sizes(FILES)
+            self._rotation = Rotation(self._target, backup.birth_id)
+            self._to_reread = self._rotation.advance(file for each in known.values() for file in each.files)
+        return known
+
     def _known_topics(self, backup: Backup) -> dict[int, BackupTopic]:
         """Return the topics that the newest backup of this cluster has, or an interrupted one."""
         if self._is_full or not (backup.is_agreed and backup.birth_id):  # a log without an id could be any
             return {}
-        known: dict[int, BackupTopic] = {}
-        for name in (*map(index_name, backup_ids(self._target)[-1:]), _unfinished(backup)):
+        newest_first = [index_name(each) for each in reversed(backup_ids(self._target))]
+        return self._first_usable(newest_first, backup) | self._first_usable([_unfinished(backup)], backup)
+
+    def _first_usable(self, names: Sequence[str], backup: Backup) -> dict[int, BackupTopic]:
+        """Return the topics of the first of these indexes that the backup can build on."""
+        for name in names:
             with suppress(BackupError):  # missing or corrupt: its records are copied again
                 earlier = read_index(self._target, name)
-                is_trusted = earlier.is_agreed and earlier.format == FORMAT
+                is_trusted = earlier.is_agreed and earlier.format >= FORMAT
                 # One that runs beside this one may have a later state.
                 if (
                     is_trusted
                     and earlier.birth_id == backup.birth_id
                     and earlier.raft_index <= backup.raft_index
                 ):
-                    known |= {topic.topic_id: topic for topic in earlier.topics}
-        return known
+                    return {topic.topic_id: topic for topic in earlier.topics}
+        return {}
 
     async def _topic(
         self, topic: entry_pb2.TopicState, state: entry_pb2.StateSnapshot, known: BackupTopic | None
-    ) -> BackupTopic:
-        """Back up a topic; a compaction or redaction since the last time makes all of it new."""
+    ) -> AsyncGenerator[BackupTopic, None]:
+        """Back up a topic; a compaction or redaction since the last time makes all of it new.
+
+        Yields the part that is copied after each new file, and finally the whole topic.
+        """
         ends = tuple(partition.next_offset for partition in topic.partitions)
         starts = clean = tuple(partition.start_offset for partition in topic.partitions)
         files: list[BackupFile] = []
@@ -222,50 +250,65 @@ class BackupMaker:
                 is_needed = _overlap((file.starts, file_ends), (starts, ends))
                 has_trimmed = _overlap((file.starts, file_ends), (known.starts, clean))
                 grows = file is known.files[-1] and file.size < SMALL_BYTES and file_ends != ends
-                if (
-                    is_needed
-                    and not has_trimmed
-                    and not grows
-                    and await asyncio.to_thread(self._is_there, file)
-                ):
-                    files += [*await self._read(topic, reached, file.starts, state.raft_index), file]
+                if is_needed and not has_trimmed and not grows and await self._is_reusable(file):
+                    files += [each async for each, _ in self._read(topic, reached, file.starts, state)]
+                    files.append(file)
                     reached = file_ends
-        files += await self._read(topic, reached, ends, state.raft_index)
-        return BackupTopic(topic.topic_id, topic.name, ends, tuple(files), topic.thinned_at, clean)
+        whole = BackupTopic(topic.topic_id, topic.name, ends, (), topic.thinned_at, clean)
+        async for file, file_ends in self._read(topic, reached, ends, state):
+            files.append(file)
+            yield replace(whole, ends=file_ends, files=tuple(files))
+        yield replace(whole, files=tuple(files))
+
+    async def _is_reusable(self, file: BackupFile) -> bool:
+        """Check the listed size of an earlier backup's file, and its content if it is its turn."""
+        is_good = file.name in self._intact or self._sizes.get(file.name) == file.size
+        if is_good and file.name in self._to_reread:
+            is_good = await asyncio.to_thread(self._is_there, file)
+        if not is_good:
+            self._warn(f"{file.name} is missing or corrupt: copying its records again")
+        return is_good
 
     async def _read(
-        self, topic: entry_pb2.TopicState, firsts: Sequence[int], ends: Sequence[int], raft_index: int
-    ) -> list[BackupFile]:
-        """Read the records between these offsets into files; each goes to the target when it is full."""
+        self,
+        topic: entry_pb2.TopicState,
+        firsts: Sequence[int],
+        ends: Sequence[int],
+        state: entry_pb2.StateSnapshot,
+    ) -> AsyncIterator[tuple[BackupFile, tuple[int, ...]]]:
+        """Copy the records between these offsets. Yields each file, and where the partitions end in it."""
         starts = [partition.start_offset for partition in topic.partitions]
         extents = tuple(
             (min(max(start, first), end), end)
             for start, first, end in zip_longest(starts, firsts, ends, fillvalue=0)
         )
         if all(first == end for first, end in extents):
-            return []
-        order = CondenseOrder(topic.topic_id, 0, (), (), raft_index + 1, extents)
+            return
+        raft_index, with_timestamps = state.raft_index, state.feature_level >= TIMESTAMPS_LEVEL
+        order = CondenseOrder(
+            topic.topic_id, 0, (), (), raft_index + 1, extents, with_timestamps=with_timestamps
+        )
         memory = MemoryFiles()
         writer = ArchiveWriter(SegmentDirectory(memory.file_system, Path()), order, "backup", FILE_BYTES)
-        files: list[BackupFile] = []
         for number, (start, end) in enumerate(extents):
             async for batch in self._source.batches(topic, number, start, end):
                 row = BatchRow.of(batch.header, raft_index, batch.base_offset, batch.append_time_ms, 0)
                 if row.count < row.span:
                     row = row._replace(flags=row.flags | ROW_WITH_OFFSETS)
+                finished = len(writer.sums)
                 writer.add(number, row, batch.body)
-                await self._upload(writer, memory, files)
+                if len(writer.sums) > finished:
+                    yield await self._upload(writer, memory), writer.begins[-1]
                 await self._pace(len(batch.body), topic.name)
         writer.finish()
-        await self._upload(writer, memory, files)
-        return files
+        yield await self._upload(writer, memory), tuple(ends)
 
-    async def _upload(self, writer: ArchiveWriter, memory: MemoryFiles, files: list[BackupFile]) -> None:
-        """Move finished files to the target, and note them in `files`."""
-        for number in range(len(files), len(writer.sums)):
-            file = BackupFile(writer.sums[number], "data", writer.sizes[number], writer.begins[number])
-            await self._put(file, memory.pop(writer.names[number]))
-            files.append(file)
+    async def _upload(self, writer: ArchiveWriter, memory: MemoryFiles) -> BackupFile:
+        """Begin to move the last finished file to the target."""
+        number = len(writer.sums) - 1
+        file = BackupFile(writer.sums[number], "data", writer.sizes[number], writer.begins[number])
+        await self._put(file, memory.pop(writer.names[number]))
+        return file
 
     async def _pace(self, size: int, topic: str) -> None:
         self._done += size

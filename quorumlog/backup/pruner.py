@@ -11,6 +11,7 @@ from typing import Final
 from quorumlog.backup.catalogue import BACKUPS, UNFINISHED, backup_ids, index_name, read_index
 from quorumlog.backup.index import FILES, ID, Backup, BackupError, time_of
 from quorumlog.backup.lock import STALE_S, Lock
+from quorumlog.backup.rotation import ROTATION
 from quorumlog.backup.target import Target
 
 _TEMPORARY: Final = r"(\.[0-9a-f]+)?\.tmp"
@@ -18,6 +19,7 @@ _TEMPORARY: Final = r"(\.[0-9a-f]+)?\.tmp"
 _OURS: Final = re.compile(
     rf"({FILES}/\d{{20}}\.(data|state)|{UNFINISHED}/[0-9a-f]*\.json)({_TEMPORARY})?"
     rf"|{BACKUPS}/{ID.pattern}\.json{_TEMPORARY}"
+    rf"|{ROTATION}/[0-9a-f]+({_TEMPORARY})?"
 )
 
 
@@ -57,7 +59,7 @@ def prune(
 
 
 def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> Pruned:
-    there = {name for folder in (BACKUPS, UNFINISHED, FILES) for name in target.names(folder)}
+    there = {name for folder in (BACKUPS, UNFINISHED, FILES, ROTATION) for name in target.names(folder)}
     kept: list[str] = []
     removed: list[str] = []
     used: set[str] = set()
@@ -71,6 +73,7 @@ def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> P
         if _is_kept(ids, keep_last, keep_within):
             kept.append(backup_id)
             used.update(file.name for file in backup.files)
+            used.add(f"{ROTATION}/{backup.birth_id}")
         else:
             removed.append(backup_id)
     return Pruned(

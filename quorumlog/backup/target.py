@@ -26,6 +26,9 @@ class Target(Protocol):
     def names(self, folder: str) -> Sequence[str]:
         """Return the names in a folder, ascending; also those of temporary files."""
 
+    def sizes(self, folder: str) -> dict[str, int]:
+        """Return the size of each file in a folder, by name, without reading the files."""
+
     def pieces(self, name: str) -> Iterator[bytes]:
         """Yield a file's bytes."""
 
@@ -90,6 +93,14 @@ class DirectoryTarget:
             return ()
         return sorted(f"{folder}/{each.name}" for each in there)
 
+    def sizes(self, folder: str) -> dict[str, int]:
+        sizes = {}
+        with suppress(FileNotFoundError, NotADirectoryError):
+            for each in self._files.list(self._path / folder):
+                with suppress(FileNotFoundError):  # another backup has renamed its temporary file
+                    sizes[f"{folder}/{each.name}"] = each.size
+        return sizes
+
     def pieces(self, name: str) -> Iterator[bytes]:
         return pieces_of(self._path / name, self._files)
 
@@ -126,12 +137,15 @@ class S3Target:
             self._client: Any = boto3.client("s3", config=config)
 
     def names(self, folder: str) -> Sequence[str]:
+        return sorted(self.sizes(folder))
+
+    def sizes(self, folder: str) -> dict[str, int]:
         with _told(self._where(folder)):
             pages = self._client.get_paginator("list_objects_v2").paginate(
                 Bucket=self._bucket, Prefix=f"{self._prefix}{folder}/"
             )
-            found = [each["Key"] for page in pages for each in page.get("Contents", ())]
-        return sorted(name.removeprefix(self._prefix) for name in found)
+            found = [each for page in pages for each in page.get("Contents", ())]
+        return {each["Key"].removeprefix(self._prefix): each["Size"] for each in found}
 
     def pieces(self, name: str) -> Iterator[bytes]:
         with _told(self._where(name)):

@@ -54,7 +54,8 @@ def verify(options: Options) -> int:
     """Compare the replicas of a running cluster, or check the data directory of a stopped node.
 
     Each node reads its log from disk, up to the newest committed entry, and computes a checksum per
-    segment. Exit code 0: all nodes have that entry, and all segments are equal and intact; 1: otherwise.
+    segment and archive file. Exit code 0: all nodes have that entry, and all checked files are equal and
+    intact; 1: otherwise.
     """
     if options.json:
         options.output = "json"
@@ -98,6 +99,8 @@ async def _compare(options: Options) -> int:
         "no_answer": found.no_answer,
         "last_index": found.last_index,
         "incomplete": found.incomplete,
+        "archive_files": found.archive_files,
+        "archive_damage": found.archive_damage,
     }
     if not print_structured(as_value, options.output):
         _show(found)
@@ -114,6 +117,9 @@ def _show(found: Comparison) -> None:
     for name, damage in found.damage.items():
         for base, error in damage.items():
             complain(f"{name}: segment {base}: {error}")
+    for name, files in found.archive_damage.items():
+        for file, error in files.items():
+            complain(f"{name}: archive file {file}: {error}")
     for name, error in found.no_answer.items():
         complain(f"{name}: did not answer: {error}")
     for name, index in found.incomplete.items():
@@ -131,6 +137,8 @@ def _verdict(found: Comparison) -> str:
         return "nothing was compared" if found.incomplete else "nothing to compare: the log is empty"
     first, last = found.segments[0].base, found.last_index
     what = f"entries {first:,} to {last:,} in {counted(len(found.segments), 'segment')}"
+    if archived := max(found.archive_files.values(), default=0):
+        what += f", and {counted(archived, 'archive file')},"
     how = "all equal" if found.is_good else "NOT all equal"
     if found.is_good and found.incomplete:
         how = f"no difference found, but INCOMPLETE for {', '.join(found.incomplete)}"
@@ -140,5 +148,7 @@ def _verdict(found: Comparison) -> str:
         list(each.nodes.values()).count("-") == len(found.nodes) - 1 > 0 for each in found.segments
     ):
         how += f"; not compared: {counted(single, 'segment')} that only one node retains"
+    if old := [name for name in found.nodes if name not in found.archive_files]:
+        how += f"; archive files NOT checked on {', '.join(old)} (needs release 0.3.0)"
     away = f"; not compared: {', '.join(found.no_answer)}" if found.no_answer else ""
     return f"{what} on {counted(len(found.nodes), 'node')}: {how}{away}"

@@ -32,6 +32,7 @@ class Alarm(enum.StrEnum):
     CLEANER_BLOCKED = "CLEANER_BLOCKED"  # the leader cannot delete what it should; the cause follows
     KEY_MISSING = "KEY_MISSING"  # the node lacks the key that encrypts new records
     KEY_NOT_SHARED = "KEY_NOT_SHARED"  # encryption cannot begin: a member may lack the leader's first key
+    TABLE_NEARLY_FULL = "TABLE_NEARLY_FULL"  # a state machine table is 80% full; its name follows
     KEY_ROTATION_DUE = "KEY_ROTATION_DUE"  # the key has used a quarter of the encryptions that are safe
     LOG_TIME_AHEAD = "LOG_TIME_AHEAD"  # the log's time is ahead of the clocks, so it stands still
 

@@ -59,6 +59,7 @@ class ScrubStatus:
     bytes_total: int  # of sealed log files; 0: there is no walk
     walks: int  # finished since the node started
     found: int  # damaged files that they found
+    overdue_s: float = 0.0  # since a walk should have completed
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,8 @@ from quorumlog.proto.invariants import checked
 from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage, SnapshotReply
 from quorumlog.raft.base.short import SMALL_BYTES
 from quorumlog.raft.replication.admission import term_or_none
-from quorumlog.raft.replication.progress import BATCH_BYTES_MAX, Progress, State
+from quorumlog.raft.replication.catch_up import CatchUpReader
+from quorumlog.raft.replication.progress import Progress, State
 from quorumlog.raft.replication.snapshot_sender import SnapshotSender
 from quorumlog.raft.site import Site
 from quorumlog.storage.errors import Damaged
@@ -51,6 +52,7 @@ class Leader:
         self.is_silent = False  # its disk hangs: it sends nothing, so that the others elect a new leader
         self.on_heartbeat: Callable[[], None] = lambda: None  # called before each one
         self.heartbeat_at = 0.0
+        self._catch_up = CatchUpReader(site)
         self._heartbeat_s = site.config.heartbeat_s
         self._next_push_at = math.inf  # when a commit index goes out without entries
         self._engine = site.engine
@@ -101,12 +103,13 @@ class Leader:
         """The members have changed. Learners are sent entries as voters are."""
         for peer_id in set(self.progress) - set(peer_ids):
             del self.progress[peer_id]
+            self._catch_up.forget(peer_id)
         for peer_id in peer_ids:
             if peer_id not in self.progress:
                 self.progress[peer_id] = Progress(self._journal.last_index)
 
     def stop(self) -> None:
-        self.progress = {}
+        self.set_peers(())
         self._stages.start_over()
 
     def peer_connected(self, peer_id: str) -> None:
@@ -429,10 +432,13 @@ class Leader:
                 break
             previous = progress.next - 1
             try:
-                buffers, count, size = self._journal.run_from(progress.next, BATCH_BYTES_MAX)
+                message = self._catch_up.next_message(peer_id, progress.next)
             except Damaged as error:  # heartbeats go on
                 self._alarms.damage(error)
                 break
+            if message is None:
+                break
+            buffers, count, size = message
             self._send_append(peer_id, previous, buffers, count, size)
             progress.sent(previous + count, size)
             sent = True

@@ -38,8 +38,7 @@ from quorumlog.storage.segment_header import SegmentHeader
 logger = logging.getLogger(__name__)
 
 LOOK_S: Final = 0.1  # how often to retry an install for which the disk had no room
-# Twice the largest state that a machine can reach: its parts have bounds.
-STATE_BYTES_MAX: Final = 128 << 20
+STATE_BYTES_MAX: Final = 512 << 20  # above a snapshot with the group and producer tables full
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorumlog.proto.checksum import Buffer
-from quorumlog.proto.peer_pb2 import SegmentChunk
+from quorumlog.proto.peer_pb2 import FetchSegment, FilesHeld, SegmentChunk
 from quorumlog.raft.base.part import Part
 from quorumlog.raft.replication.cluster_clock import ClusterClock
 from quorumlog.raft.replication.leader import Leader
@@ -89,6 +89,16 @@ class Upkeep:
         """Ask for files again: the new peer may have them."""
         self.repairer.peer_connected()
         self.completer.peer_connected()
+
+    def on_fetch(self, peer_id: str, session: int, request: FetchSegment) -> None:
+        """Serve a chunk of a file."""
+        self.spreader.on_fetch(peer_id, request)
+        self.segment_server.on_request(peer_id, session, request)
+
+    def on_held(self, peer_id: str, message: FilesHeld) -> None:
+        """Take a peer's report of its archive files."""
+        self.spreader.on_held(peer_id, message)
+        self.archive_keeper.on_held(message)
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
         """Take a piece of a file that was asked for."""

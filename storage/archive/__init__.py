@@ -9,6 +9,7 @@ log's segments can go when no other topic needs them.
     source.py         all older records of a topic, wherever they are
     newest.py         which of them are the newest of their keys, in bounded memory
     condense.py       writes them; a process of its own, at any node that holds them
+    merging.py        merges small batches, and splits them again
     comparison.py     what another node checks before it takes the result for its own records
 
     archived_topic.py which files hold a topic: the same on all nodes, by entries of the log

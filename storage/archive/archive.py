@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping, Sequence, Set
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -13,12 +13,14 @@ from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.archive.order import Condensed, CondenseOrder, Outcome
 from quorumlog.storage.archive.writer import name_files
+from quorumlog.storage.catalogue.archived import ArchiveCatalogue, TopicFiles
 from quorumlog.storage.check import PIECE_BYTES, FileCheck, Source, Steps
 from quorumlog.storage.copy import Copy
 from quorumlog.storage.errors import Damaged, NoSpace, NotHere, SyncFailed
 from quorumlog.storage.fences import Fences, SealedFile
 from quorumlog.storage.files import NO_SPACE_ERRORS, File, OsFiles, opening_to_read
 from quorumlog.storage.format import new_archive_sum
+from quorumlog.storage.loader import Loader
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.view import BatchRow
 
@@ -51,11 +53,15 @@ class Archive:
         self.topics: Mapping[int, ArchivedTopic] = {}  # the state machine's
         self.missing: frozenset[SealedFile] = frozenset()  # that this node needs, and has to get
         self.directory = directory
+        self.origins: dict[int, tuple[int, int]] = {}  # BatchFile.origin of the files that were ever opened
         self._fences = fences
         self._here: set[int] = set()
         self._differences: Differences | None = None  # None: the files here have changed since
         self._compared: Mapping[int, ArchivedTopic] = {}  # `topics`, as `_differences` knows them
         self._open: OrderedDict[int, BatchFile] = OrderedDict()
+        self._repairs = 0  # part of a read's key: a file that was opened before its repair is not kept
+        self.loader = Loader()
+        self.catalogue = ArchiveCatalogue(lambda file: self._opened(file).view, self._is_usable, self.loader)
 
     def look(self) -> None:
         """Find the files that are here, and remove unfinished ones. Raises OSError."""
@@ -78,10 +84,36 @@ class Archive:
 
     # Reading
 
+    def files_of(self, topic_id: int) -> TopicFiles:
+        """Return the catalogue of a topic in `topics`. Raises Unreadable."""
+        return self.catalogue.topic(topic_id, self.topics[topic_id])
+
+    def require_all(self, topic_id: int) -> None:
+        """Raise NotHere or Damaged if the catalogue lacks one of the topic's files."""
+        for file in self.files_of(topic_id).holes:
+            self._require(file)
+
     def end(self, topic_id: int, partition: int) -> int:
         """Return the offset from which on a partition is read from the log. Raises NotHere, Damaged."""
-        topic = self.topics.get(topic_id)
-        return self._end_in(topic.files[-1], topic_id, partition) if topic is not None and topic.files else 0
+        if topic_id not in self.topics:
+            return 0
+        self.require_all(topic_id)
+        extents, _ = self.files_of(topic_id).partition(partition)
+        return extents.ends[-1] if extents else 0
+
+    def file_at(self, topic_id: int, partition: int, offset: int) -> BatchFile | None:
+        """Return the file that covers an offset. Raises NotHere, Damaged."""
+        files = self.files_of(topic_id)
+        sum_ = files.partition(partition)[0].file_at(offset)
+        if sum_ is None:
+            self.require_all(topic_id)
+            return None
+        file = self.open(sum_)
+        if files.holes and (file.view.first_offset(topic_id, partition) or 0) > offset:
+            order = files.archived.files
+            if order.index(files.holes[0]) < order.index(sum_):
+                self.require_all(topic_id)
+        return file
 
     def rows(
         self, topic_id: int, partition: int, offset: int, max_bytes: int, max_rows: int
@@ -90,30 +122,12 @@ class Archive:
 
         `max_bytes` limits the bodies together, but at least one batch is returned. Raises NotHere, Damaged.
         """
-        files = self.topics[topic_id].files
-        first = self._number_at(topic_id, partition, offset)
-        for file in map(self.open, files[first:]):
+        while file := self.file_at(topic_id, partition, offset):
             begins = file.view.first_offset(topic_id, partition) or 0
-            rows = file.view.rows(topic_id, partition, max(offset, begins), max_bytes, max_rows)
-            if rows:
+            if rows := file.view.rows(topic_id, partition, max(offset, begins), max_bytes, max_rows):
                 return [(file, row) for row in rows]
+            offset = file.view.next_offset(topic_id, partition) or 0
         return []
-
-    def share(self, topic_id: int, partition: int, offset: int) -> tuple[int, int]:
-        """Return the size of a partition's bodies in the file with `offset`, and the offset behind them."""
-        files = self.topics[topic_id].files
-        view = self.open(files[self._number_at(topic_id, partition, offset)]).view
-        return view.body_bytes(topic_id, partition), view.next_offset(topic_id, partition) or 0
-
-    def row_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> BatchRow | None:
-        """Return the first archived batch that was appended at that time or later."""
-        topic = self.topics.get(topic_id)
-        for file in map(self.open, topic.files if topic is not None else ()):
-            if file.view.last_append_time_ms >= append_time_ms:
-                row = file.view.row_at_time(topic_id, partition, append_time_ms)
-                if row is not None:
-                    return row
-        return None
 
     def open(self, sum_: int) -> BatchFile:
         """Open a file, or return it if it is open. Raises NotHere, Damaged."""
@@ -121,41 +135,44 @@ class Archive:
         if file is not None:
             self._open.move_to_end(sum_)
             return file
-        path = self.directory.file(sum_, SUFFIX)
+        self._require(sum_)
+        key = archive_file(sum_), self._repairs
+        file = self._open[sum_] = self.loader.load(key, partial(self._opened, sum_))
+        file.view.loader = self.loader
+        while len(self._open) > self.directory.files.cache_limit(OPEN_FILES):
+            self._open.popitem(last=False)
+        return file
+
+    def _is_usable(self, sum_: int) -> bool:
+        return sum_ in self._here and archive_file(sum_) not in self._fences.fenced
+
+    def _require(self, sum_: int) -> None:
         if sum_ not in self._here:
-            raise NotHere(f"{path.name} is not here yet")
+            raise NotHere(f"{archive_file(sum_).name} is not here yet")
         self._fences.check(sum_, SUFFIX)
+
+    def _opened(self, sum_: int) -> BatchFile:
+        """Open a file, in any thread."""
+        path = self.directory.file(sum_, SUFFIX)
         try:
             with opening_to_read(path.name):
                 file = BatchFile.of_archive(self.directory.files, path, self._fences.report)
         except FileNotFoundError as error:
+            self._require(sum_)  # it may have been deleted on purpose meanwhile
             damage = Damaged(path.name, 0, None, "the file is missing")
             self._fences.report(damage)
             raise damage from error
         except Damaged as damage:
             self._fences.report(damage)
             raise
-        self._open[sum_] = file
-        while len(self._open) > self.directory.files.cache_limit(OPEN_FILES):
-            self._open.popitem(last=False)
+        self.origins[sum_] = file.origin
         return file
 
-    def _number_at(self, topic_id: int, partition: int, offset: int) -> int:
-        """Return the number of the first file that reaches beyond `offset`. Raises NotHere, Damaged."""
-        files = self.topics[topic_id].files
-        with suppress(Damaged):
-            return bisect_right(files, offset, key=lambda file: self._end_in(file, topic_id, partition))
-        first = 0  # the intact files tell whether a damaged one matters
-        for number, file in enumerate(files):
-            with suppress(Damaged):
-                view = self.open(file).view
-                if (view.next_offset(topic_id, partition) or 0) > offset:
-                    return number if (view.first_offset(topic_id, partition) or 0) <= offset else first
-                first = number + 1
-        return first
-
-    def _end_in(self, file: int, topic_id: int, partition: int) -> int:
-        return self.open(file).view.next_offset(topic_id, partition) or 0
+    def read_origins(self, sums: Iterable[int]) -> None:
+        """Add files to `origins`, in any thread. A corrupt one is fenced instead."""
+        for each in sums:
+            with suppress(Damaged, NotHere):
+                self._opened(each)
 
     # Files
 
@@ -201,14 +218,17 @@ class Archive:
     def found(self, sum_: int) -> None:
         """A file has got its name."""
         self._here.add(sum_)
+        self.catalogue.found(sum_)
         self._differences = None
         self.missing -= {archive_file(sum_)}
 
-    def forget(self, sums: Iterable[int]) -> None:
+    def forget(self, sums: Sequence[int]) -> None:
         """These files are about to be removed."""
+        self.catalogue.forget(sums)
         self._differences = None
         for each in sums:
             self._here.remove(each)
+            self.origins.pop(each, None)
             self._open.pop(each, None)
             self._fences.forget(each)
 
@@ -259,7 +279,9 @@ class Archive:
     def lift_fence(self, file: SealedFile) -> None:
         """The file has passed a check from end to end: open it again for the next reader."""
         self._open.pop(file.base, None)
+        self._repairs += file in self._fences.fenced
         self._fences.lift(file)
+        self.catalogue.found(file.base)
 
 
 def no_archive() -> Archive:

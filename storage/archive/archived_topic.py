@@ -5,8 +5,26 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 
+class CompactionProgress(NamedTuple):
+    """How far each partition is compacted. entry.proto describes the fields."""
+
+    next_base: int = 0
+    group_size: int = 1
+    pending: tuple[int, ...] = ()
+    tombstones_before: int = 0
+    young_from: int = 0
+    young: tuple[int, ...] = ()
+    ends: tuple[int, ...] = ()
+    records: tuple[int, ...] = ()
+    tombstones: tuple[int, ...] = ()
+
+    def partitions_of(self, group: int) -> range:
+        """Return the partitions of a group. The last group may reach beyond the topic's partitions."""
+        return range(group * self.group_size, (group + 1) * self.group_size)
+
+
 class ArchivedTopic(NamedTuple):
-    """See the module. The files stand in an order in which no partition's offsets fall."""
+    """A topic's archive files. Each partition's records ascend in the order of the files."""
 
     next_base: int  # records in segments before this one are in the files
     files: tuple[int, ...]  # each named by a sum over its bytes
@@ -27,16 +45,25 @@ class ArchivedTopic(NamedTuple):
     # Records that were moved into the files after the last compaction: their size, and first append time.
     dirty_bytes: int = 0
     dirty_since_ms: int = 0
+    progress: CompactionProgress | None = None  # if set, a file may end at 0 for partitions that it lacks
+
+    @property
+    def running_compaction(self) -> CompactionProgress | None:
+        """The progress of a compaction that has steps left."""
+        return self.progress if self.progress is not None and self.progress.pending else None
 
     @property
     def all_files(self) -> tuple[int, ...]:
-        """The files that must stay."""
-        return self.files if self.before is None else (*self.files, *self.before.files)
+        """The files that must stay. One that the undo shares is listed once."""
+        return self.files if self.before is None else tuple(dict.fromkeys((*self.files, *self.before.files)))
 
     @property
     def all_sizes(self) -> tuple[int, ...]:
         """The bytes of each of them."""
-        return self.sizes if self.before is None else (*self.sizes, *self.before.sizes)
+        if self.before is None:
+            return self.sizes
+        pairs = zip((*self.files, *self.before.files), (*self.sizes, *self.before.sizes), strict=True)
+        return tuple(dict(pairs).values())
 
     def is_deletion_gone(self, partition: int, offset: int) -> bool:
         """Was a tombstone left out that stood at `offset` or later?"""

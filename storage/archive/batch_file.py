@@ -8,7 +8,7 @@ from typing import Final, TypeVar, cast
 
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.errors import Damaged
-from quorumlog.storage.files import File, FileSystem
+from quorumlog.storage.files import File, FileSystem, read_exactly
 from quorumlog.storage.format import (
     ARCHIVE_FOOTER,
     ARCHIVE_FOOTER_BYTES,
@@ -18,7 +18,8 @@ from quorumlog.storage.format import (
     SUM,
     VERSION,
 )
-from quorumlog.storage.view import BatchRow, SealedView
+from quorumlog.storage.sealed_view import SealedView
+from quorumlog.storage.view import BatchRow
 
 Report = Callable[[Damaged], None]
 _Place = TypeVar("_Place")
@@ -45,17 +46,13 @@ class BatchFile:
         size = file.size()
         if size < ARCHIVE_HEADER_BYTES + ARCHIVE_FOOTER_BYTES:
             raise Damaged(path.name, 0, None, f"size: {size} bytes are no archive file")
-        data = file.map(size)
-        header = data[: ARCHIVE_HEADER.size]
+        header = _checked(file, path.name, 0, ARCHIVE_HEADER.size)
         magic, version, _, _, *origin = ARCHIVE_HEADER.unpack(header)
-        _check_sum(data, ARCHIVE_HEADER.size, header, path.name)
         if (magic, version) != (ARCHIVE_MAGIC, VERSION):
             raise Damaged(path.name, 0, None, f"magic and version: got {magic!r}, {version}")
         end = size - ARCHIVE_FOOTER_BYTES
-        footer = data[end : end + ARCHIVE_FOOTER.size]
-        _check_sum(data, end + ARCHIVE_FOOTER.size, footer, path.name)
-        (position,) = ARCHIVE_FOOTER.unpack(footer)
-        view = SealedView(data[position:end], path.name, report)
+        (position,) = ARCHIVE_FOOTER.unpack(_checked(file, path.name, end, ARCHIVE_FOOTER.size))
+        view = SealedView(file.map(size)[position:end], path.name, report, (file, position))
         return cls(path.name, file, view, (origin[0], origin[1]))
 
     @classmethod
@@ -71,13 +68,7 @@ class BatchFile:
 
     def read(self, position: int, size: int) -> bytes:
         """Return bytes whose sums the caller checks. Raises Damaged if they are cut short."""
-        try:
-            data = self._file.pread(size, position)
-        except OSError as error:
-            raise Damaged(self.name, position, None, f"cannot be read: {error}") from error
-        if len(data) < size:
-            raise Damaged(self.name, position, None, f"expected {size} bytes, the file has {len(data)}")
-        return data
+        return read_exactly(self._file, self.name, position, size)
 
 
 def check_body(name: str, row: BatchRow, body: bytes) -> None:
@@ -91,10 +82,13 @@ def check_body(name: str, row: BatchRow, body: bytes) -> None:
     raise Damaged(name, row.position, row.raft_index, reason)
 
 
-def _check_sum(data: memoryview, position: int, covered: memoryview, name: str) -> None:
-    (stated,) = SUM.unpack_from(data, position)
-    if stated != (actual := masked(crc32c(covered))):
-        raise Damaged(name, position, None, f"crc: {stated:#010x} stated, got {actual:#010x}")
+def _checked(file: File, name: str, position: int, size: int) -> bytes:
+    """Return bytes that are followed by their checksum."""
+    data = read_exactly(file, name, position, size + SUM.size)
+    (stated,) = SUM.unpack_from(data, size)
+    if stated != (actual := masked(crc32c(data[:size]))):
+        raise Damaged(name, position + size, None, f"crc: {stated:#010x} stated, got {actual:#010x}")
+    return data[:size]
 
 
 def runs(located: Iterable[tuple[_Place, BatchRow]]) -> Iterator[tuple[_Place, list[BatchRow]]]:

@@ -7,19 +7,27 @@ follows a part, a different one each time.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection, Iterator, Sequence, Set
 from hashlib import blake2b
+from itertools import islice
+from operator import attrgetter
 from typing import Final, NamedTuple
 
-from quorumlog.proto.batch import BatchColumns, decode_checked_batch
+from quorumlog.proto.batch import ENCODING_MERGED, BatchColumns, decode_checked_batch
+from quorumlog.storage.archive.merging import must_split, split
 from quorumlog.storage.archive.order import Condensed, CondenseOrder
 from quorumlog.storage.archive.source import Batch, TopicSource
 from quorumlog.storage.archive.thinning import within
 from quorumlog.storage.errors import StorageError
+from quorumlog.storage.rewinds import rewound
 from quorumlog.storage.view import BatchRow
 
 KEYS: Final = 100_000  # that are followed, about; never much more than twice as many
 _KEY_BYTES: Final = 64  # from this length on, a key is followed by its hash
+
+_extent: Final = attrgetter("base_offset", "span", "encoding")
+_content: Final = attrgetter("count", "body_crc", "first_timestamp_ms")
 
 
 class Differs(StorageError):
@@ -30,6 +38,38 @@ class _Newest(NamedTuple):
     offset: int
     is_there: bool  # in the condensed files
     may_go: bool
+
+
+class _Products:
+    """The condensed batches of a partition. A merged one is split unless its source has the same extent."""
+
+    def __init__(self, batches: Iterator[Batch], first: int) -> None:
+        self._batches = batches
+        self._first = first
+        self._ready: deque[Batch] = deque()
+
+    def peek(self) -> BatchRow | None:
+        if not self._ready:
+            self._ready.extend(islice(self._batches, 1))
+        return self._ready[0][0] if self._ready else None
+
+    def is_next(self, source: BatchRow) -> bool:
+        row = self.peek()
+        return row is not None and _extent(row) == _extent(source)
+
+    def take(self, source: BatchRow) -> Batch | None:
+        """Return what became of a source batch, or None if it was dropped. Raises Differs."""
+        row = self.peek()
+        if row is None or row.base_offset >= source.next_offset:
+            return None
+        if row.encoding == ENCODING_MERGED != source.encoding:
+            self._ready.extend(split(*self._ready.pop(), self._first))
+        if not self.is_next(source):
+            return None
+        row, body = self._ready.popleft()
+        if (row.append_time_ms, row.raft_index) != (source.append_time_ms, source.raft_index):
+            raise Differs(f"the batch at {row.base_offset} has another append time or raft index")
+        return row, body
 
 
 class Comparison:
@@ -48,7 +88,7 @@ class Comparison:
 
     def steps(self) -> Iterator[int]:
         """Compare, and yield how many bytes were read. Raises Differs, Damaged."""
-        for partition, (first, _) in enumerate(self._order.extents):
+        for partition, first in self._order.starts():
             self._newest.clear()
             yield from self._compare(partition, first)
             for newest in self._newest.values():
@@ -59,20 +99,22 @@ class Comparison:
 
     def _compare(self, partition: int, first: int) -> Iterator[int]:
         topic_id = self._order.topic_id
-        products = self._product.batches(topic_id, partition, first)
-        product = next(products, None)
-        for row, body in self._source.batches(topic_id, partition, first):
-            found: Batch | None = None
-            if product is not None and product[0].base_offset == row.base_offset:
-                found, product = product, next(products, None)
-            self._check(row, body, found, set(within(row, self._redacted.get(partition, ()))), first)
-            yield len(body)
-        if product is not None:
-            raise Differs(f"partition {partition}: nothing is known of the batch at {product[0].base_offset}")
+        products = _Products(self._product.batches(topic_id, partition, first), first)
+        redacted = self._redacted.get(partition, ())
+        for stored, data in self._source.batches(topic_id, partition, first):
+            whole = rewound(self._order.rewinds, stored)
+            is_split = whole.encoding == ENCODING_MERGED and (
+                not products.is_next(whole) or must_split(self._order, whole, data, first)
+            )
+            for row, body in split(whole, data, first) if is_split else [(whole, data)]:
+                self._check(row, body, products.take(row), set(within(row, redacted)), first)
+            yield len(data)
+        if (left := products.peek()) is not None:
+            raise Differs(f"partition {partition}: nothing is known of the batch at {left.base_offset}")
 
     def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int], first: int) -> None:
         """`first`: the records before this offset were trimmed."""
-        is_same = found is not None and (found[0].count, found[0].body_crc) == (row.count, row.body_crc)
+        is_same = found is not None and _content(found[0]) == _content(row)
         is_compacted = self._order.compacts(row)
         if not is_compacted and ((is_same and not redacted) or (found is None and len(redacted) == row.span)):
             return
@@ -143,5 +185,6 @@ def _columns(columns: BatchColumns, positions: Sequence[int]) -> tuple[object, .
         [values[each] for each in positions],
         [keys[each] for each in positions] if keys is not None else [None] * len(positions),
         [columns.first_timestamp_ms + (deltas[each] if deltas else 0) for each in positions],
-        [columns.headers.get(each) for each in positions] if columns.headers else [None] * len(positions),
+        [columns.headers.get(each, ()) for each in positions] if columns.headers else [()] * len(positions),
+        columns.parts,
     )

@@ -2,7 +2,8 @@
 
 With `newest_only` all of them are read twice: once to find the newest record of each key, and once to write
 those. A batch whose records all stay is copied as it is. One that loses some is made again: it covers the
-same offsets, and says which of them it has. In the end the result is compared with its sources.
+same offsets, and says which of them it has. With `merges`, runs of small batches are then merged. In the end
+the result is compared with its sources.
 """
 
 from __future__ import annotations
@@ -14,9 +15,10 @@ from dataclasses import replace
 from quorumlog.proto.batch import ENCODING_KAFKA, BatchError, decode_checked_batch
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.storage.archive.comparison import Comparison
+from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.order import Condensed, CondenseOrder, CondensingFailed, Outcome
-from quorumlog.storage.archive.source import OpenFiles, TopicSource
+from quorumlog.storage.archive.source import Batch, OpenFiles, TopicSource
 from quorumlog.storage.archive.thinning import thinned, without
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
 from quorumlog.storage.errors import Damaged, NoSpace, StorageError
@@ -69,7 +71,7 @@ class Condenser:
         self._source = TopicSource(opened, order.files, order.segments, self._keyring)
         self._writer = ArchiveWriter(opened.archive, order, mark, file_bytes)
         self._newest = NewestRecords(opened.archive.path)
-        self._records = 0
+        self._records = [0] * len(order.extents)
         self._deletes_gone = [0] * len(order.extents)
         self._young_bytes = 0
         self._first_young: BatchRow | None = None
@@ -88,12 +90,17 @@ class Condenser:
             tuple(writer.names),
             tuple(writer.sums),
             tuple(writer.sizes),
-            self._records,
+            sum(self._records),
             self._newest.tombstones,
             tuple(self._deletes_gone),
             young_bytes=self._young_bytes,
             young_since_ms=young.append_time_ms if young else 0,
             young_from=young.raft_index if young else 0,
+            ends=tuple(end for _, end in self._order.extents),
+            partition_records=tuple(self._records),
+            partition_tombstones=tuple(
+                self._newest.tombstones_in[each] for each in range(len(self._records))
+            ),
         )
         self._opened.names.update(zip(condensed.files, condensed.names, strict=True))
         product = TopicSource(self._opened, condensed.files, (), self._keyring)
@@ -101,9 +108,12 @@ class Condenser:
         self.condensed = condensed
 
     def _batches(self) -> Iterator[tuple[int, BatchRow, bytes]]:
-        for partition, (first, _) in enumerate(self._order.extents):
+        for partition, first in self._order.starts():
             for row, body in self._source.batches(self._order.topic_id, partition, first):
-                yield partition, rewound(self._order.rewinds, row), body
+                row = rewound(self._order.rewinds, row)
+                is_split = must_split(self._order, row, body, first)
+                for batch in split(row, body, first) if is_split else [(row, body)]:
+                    yield partition, *batch
 
     def _find_newest(self) -> Iterator[int]:
         newest = self._newest
@@ -121,7 +131,11 @@ class Condenser:
     def _write(self) -> Iterator[int]:
         last_gone = self._newest.last_gone
         number = 0  # of the next record that is compacted
+        merger, current = Merger(), 0
         for partition, row, body in self._batches():
+            if partition != current:
+                self._store(current, merger.flush())
+                current = partition
             size, kept = len(body), list(range(row.count))
             if self._order.compacts(row):
                 kept = self._newest.kept(number, row.count)
@@ -130,7 +144,8 @@ class Condenser:
                 number += row.count
             elif self._order.newest_only:
                 self._young_bytes += size
-                self._first_young = min(self._first_young or row, row)  # rows compare by their raft index
+                young = oldest(row, body)
+                self._first_young = min(self._first_young or young, young)  # rows compare by their raft index
             if partition in self._redacted:
                 kept = without(row, body, self._redacted[partition], kept)
             first = self._order.extents[partition][0]
@@ -139,10 +154,14 @@ class Condenser:
                     kept = without(row, body, range(row.base_offset, first), kept)
             row, body = thinned(row, body, kept)
             if row.count:
-                self._records += row.count
-                row, body = self._keyring.encrypt(self._order.key_id, row, body)
-                self._writer.add(partition, row, body)
+                self._records[partition] += row.count
+                self._store(partition, merger.add(row, body) if self._order.merges else [(row, body)])
             yield size
+        self._store(current, merger.flush())
+
+    def _store(self, partition: int, batches: Sequence[Batch]) -> None:
+        for row, body in batches:
+            self._writer.add(partition, *self._keyring.encrypt(self._order.key_id, row, body))
 
     def _note_gone(self, partition: int, row: BatchRow, body: bytes, position: int) -> None:
         deltas = decode_checked_batch(row.header(), body).offset_deltas

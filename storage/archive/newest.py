@@ -13,6 +13,7 @@ import os
 import struct
 import tempfile
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Iterator
 from hashlib import blake2b
 from pathlib import Path
@@ -37,6 +38,7 @@ class NewestRecords:
         """`directory`: for the temporary file."""
         self.count = 0  # of the records that were added
         self.tombstones = 0  # that stay
+        self.tombstones_in = Counter[int]()  # by partition
         self.last_gone: dict[int, int] = {}  # by partition: the number of the last tombstone that goes
         self._directory = directory
         self._memory_bytes = memory_bytes
@@ -107,6 +109,7 @@ class NewestRecords:
                 if noted & _TOMBSTONE:
                     self.tombstones += 1
                     noted ^= _TOMBSTONE
+                    self.tombstones_in[bisect_right(self._first_numbers, noted) - 1] += 1
                 self._stays[noted >> 3] |= 1 << (noted & 7)
         if self._spilled is not None:
             self._spilled.close()

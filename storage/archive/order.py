@@ -27,17 +27,23 @@ class CondenseOrder:
     extents: tuple[tuple[int, int], ...]  # of each partition: first offset to keep, end of its last one
     newest_only: bool = False  # of each key only the newest record stays
     tombstones_before: int = 0  # those of earlier entries go, too; raft index
+    merges: bool = False  # small native batches are merged
     redacted: tuple[tuple[int, int], ...] = ()  # partition and offset of records that go
     keys: str = field(default="", repr=False)  # secret: see Keyring.to_text
     key_id: int = 0  # of the key that encrypts the result; 0: it is plain
     young_after_ms: int = 0  # batches appended later are not compacted; 0: all are
     keep_free_bytes: int = 0  # the order fails when the disk has less
     rewinds: tuple[tuple[int, int], ...] = ()  # see rewinds.py: the result has the append times that count
+    with_timestamps: bool = False  # the files store each partition's largest timestamp: feature level 4
 
     def compacts(self, row: BatchRow) -> bool:
         """Does the batch take part in a compaction? Otherwise it neither loses nor replaces records."""
         time_ms = rewound_ms(self.rewinds, row.raft_index, row.append_time_ms)
         return self.newest_only and not 0 < self.young_after_ms < time_ms
+
+    def starts(self) -> list[tuple[int, int]]:
+        """Return each partition whose extent is not empty, with its first offset. The others are not read."""
+        return [(partition, first) for partition, (first, end) in enumerate(self.extents) if first < end]
 
     def redacted_offsets(self) -> dict[int, list[int]]:
         """Return the offsets of the redacted records, ascending, by partition."""
@@ -74,6 +80,10 @@ class Condensed:
     young_bytes: int = 0
     young_since_ms: int = 0
     young_from: int = 0
+    # By partition.
+    ends: tuple[int, ...] = ()
+    partition_records: tuple[int, ...] = ()
+    partition_tombstones: tuple[int, ...] = ()
 
 
 Outcome: TypeAlias = Condensed | Damaged | CondensingFailed

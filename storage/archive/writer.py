@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from quorumlog.proto.checksum import crc32c, masked
+from quorumlog.storage.archive.merging import first_append_time_ms
 from quorumlog.storage.archive.order import CondenseOrder
 from quorumlog.storage.errors import SyncFailed
 from quorumlog.storage.files import SYNC_BYTES, write_all
@@ -18,6 +19,7 @@ from quorumlog.storage.format import (
     VERSION,
     VIEW_ROW,
     VIEW_WITH_HOLES,
+    VIEW_WITH_TIMESTAMPS,
     new_archive_sum,
 )
 from quorumlog.storage.segment_directory import SegmentDirectory
@@ -44,7 +46,7 @@ class ArchiveWriter:
 
     - The files are whole and durable, but no one finds them before `name_files`.
 
-    - Each file lists all partitions, so a partition's next offset never falls from file to file.
+    - Each file lists all partitions, so a partition's next offset never falls within one order.
     """
 
     def __init__(
@@ -65,6 +67,7 @@ class ArchiveWriter:
         self._ends = [end for _, end in order.extents]
         self._reached = [first for first, _ in order.extents]
         self._bases = min(order.segments, default=order.next_base), order.next_base
+        self._flags = VIEW_WITH_HOLES | (VIEW_WITH_TIMESTAMPS if order.with_timestamps else 0)
         self._mark = mark
         self._file_bytes = file_bytes
         self._partition = 0  # of the batch that came last
@@ -106,7 +109,8 @@ class ArchiveWriter:
         tables.rows += VIEW_ROW.pack(*row._replace(position=position))  # type: ignore[operator]
         self._reached[partition] = row.next_offset
         first, last = self._times
-        self._times = min(first or row.append_time_ms, row.append_time_ms), max(last, row.append_time_ms)
+        since_ms = first_append_time_ms(row)
+        self._times = min(first or since_ms, since_ms), max(last, row.append_time_ms)
         self._batches += 1
         self._write(body)
 
@@ -127,7 +131,7 @@ class ArchiveWriter:
             for number, reached in enumerate(self._reached)
         ]
         position = self._written + len(self._buffer)
-        self._write(encode_view(self._bases, self._times, VIEW_WITH_HOLES, parts))
+        self._write(encode_view(self._bases, self._times, self._flags, parts))
         footer = ARCHIVE_FOOTER.pack(position)
         self._write(footer + SUM.pack(masked(crc32c(footer))))
         self._flush()

@@ -223,7 +223,7 @@ async def test_a_backup_is_opened_like_a_log(log: AsyncEmbeddedLog, target: Dire
 
 def test_other_content_is_no_backup(tmp_path: Path) -> None:
     target = open_target(str(tmp_path))
-    for text, problem in (("{}", "no backup"), ('{"format": 3}', "newer"), ("nonsense", "no backup")):
+    for text, problem in (("{}", "no backup"), ('{"format": 4}', "newer"), ("nonsense", "no backup")):
         target.write("backups/20260101T000000000Z.json", text.encode())
         with pytest.raises(BackupError, match=problem):
             find_backup(target, "")
@@ -452,6 +452,7 @@ async def test_no_backup_builds_on_one_of_a_stopped_directory(
     with read_directory(log.path) as stopped:
         second = await BackupMaker(stopped, target, 0, silent).make()
     assert not second.is_agreed
+    target.delete(f"backups/{first.id}.json")
     assert Backup.from_json(second.to_json()) == second
     async with quorumlog.open_async(log.path) as again:
         await fill(again, "orders", 10)

@@ -37,3 +37,15 @@ def test_the_number_of_leases_is_bounded():
     leases = Leases()
     assert sum(leases.renew(each) for each in range(2 * LEASES_MAX)) == LEASES_MAX
     assert leases.renew(0)
+
+
+def test_a_long_backup_keeps_its_lease_with_an_alarm_but_admits_no_successor():
+    leases = Leases()
+    for second in range(0, int(3 * HOLD_S_MAX), 10):
+        leases.now_s = second
+        assert leases.renew(1, has_progressed=True)
+        assert bool(leases.problems) == (second > HOLD_S_MAX)
+    assert not leases.renew(2, has_progressed=True)
+    leases.release(1)
+    assert not leases.problems
+    assert not leases.renew(1, has_progressed=True)

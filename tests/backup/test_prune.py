@@ -58,7 +58,7 @@ async def test_a_backup_stays_if_either_rule_keeps_it(log, target, last, days, k
     assert prune(target, **rules) == planned
     assert days_of(planned.kept) == days_of(backup_ids(target)) == kept
     backups = all_backups(target)
-    assert everything(target) == {
+    assert everything(target) - set(target.names("rotation")) == {
         name for each in backups for name in (index_name(each.id), *(file.name for file in each.files))
     }
 

@@ -100,7 +100,7 @@ async def test_a_backup_comes_back(bucket: str, target: Target, tmp_path: Path) 
         first = await back_up(log, target)
         await fill(log, "orders", 10)
         second = await back_up(log, target)
-        target.write(second.files[1].name, bytes(second.files[1].size))
+        target.write(second.files[1].name, bytes(second.files[1].size - 1))
         third = await back_up(log, target)  # writes that file again
         expected = await content(log)
     assert [each.id for each in all_backups(target)] == [first.id, second.id, third.id]
@@ -108,6 +108,7 @@ async def test_a_backup_comes_back(bucket: str, target: Target, tmp_path: Path) 
         check(backup, target, silent)
     assert prune(target, keep_last=1).removed == (first.id, second.id)
     assert target.names("files") == sorted(file.name for file in third.files)
+    assert target.sizes("files") == {file.name: file.size for file in third.files}
     assert not target.names("locks")
     async with quorumlog.open_async(f"backup:{bucket}/orders") as copy:
         assert await content(copy) == expected

@@ -171,14 +171,14 @@ async def test_a_batch_that_cannot_be_encoded_ends_with_its_cause_and_no_other(
     both: Both, number: int, failure: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connect, cluster = both
-    seal = batch_module._seal
+    seal = batch_module.seal
 
     def sealed(columns: Any, *others: Any) -> Any:
         if b"bad" in columns.values:
             raise failure
         return seal(columns, *others)
 
-    monkeypatch.setattr(batch_module, "_seal", sealed)
+    monkeypatch.setattr(batch_module, "seal", sealed)
     async with connect(addresses(cluster)) as client, client.producer(max_batch_size=1) as producer:
         values = [b"bad" if position % 4 == number else b"%d" % position for position in range(40)]
         deliveries = [await producer.submit("one", value) for value in values]

@@ -11,6 +11,7 @@ import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -705,3 +706,15 @@ async def test_a_consumer_subscribes_later_and_to_others(log: AsyncEmbeddedLog) 
     with pytest.raises(UnknownTopic):
         await plain.subscribe("none")
     assert {each.topic for each in await plain.assignment()} == {"orders"}
+
+
+async def test_a_new_group_starts_at_a_time(log):
+    await log.create_topic("timed")
+    async with log.producer() as producer:
+        times_ms = []
+        while len(set(times_ms)) < 2:
+            await producer.send("timed", b"value")
+            times_ms.append((await log.measure_topic("timed"))[0].last_append_time_ms)
+    start = datetime.fromtimestamp((times_ms[-1] + 0.25) / 1000, UTC)  # clear of rounding errors
+    async with log.consumer("timed", group="late", start=start) as consumer:
+        assert (await consumer.getone()).offset == len(times_ms) - 1

@@ -26,10 +26,11 @@ from quorumlog.client import (
     UnknownTopic,
     WrongType,
 )
-from quorumlog.client.table import file_store
+from quorumlog.client.table import file_store, follower
 from quorumlog.client.table.file_store import FileStore
 from quorumlog.client.table.store import MemoryStore, Store
 from quorumlog.embedded.log import AsyncEmbeddedLog
+from tests.support.work import counting
 
 NewStore: TypeAlias = Callable[[], Store]
 
@@ -297,3 +298,22 @@ def test_a_file_without_append_times_keeps_its_entries(tmp_path):
         assert store.get(b"ada") == TableEntry(b"old", 0, 5, 9)
         store.apply([Record("users", 1, 0, 0, 100, b"ada", b"new", (), b"")])
         assert store.get(b"ada").value == b"new"
+
+
+async def test_work_per_record_does_not_follow_the_partition_count(
+    log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(follower, "_WAIT_MS", 600_000)  # periodic sweeps would make the counts depend on time
+    puts, loads = [], []
+    for partitions in (16, 160):
+        topic = (await log.create_topic(f"t{partitions}", partitions)).name
+        async with log.table(topic) as table:
+            with counting("client/consumer/consumer.py") as work:
+                for number in range(partitions):
+                    await table.put(b"%d" % number, b"v")
+        puts.append(work.total / partitions)
+        with counting("client/consumer/consumer.py") as work:
+            async with log.table(topic):
+                loads.append(work.total / partitions)
+    assert puts[1] < 2 * puts[0]
+    assert loads[1] < 2 * loads[0]

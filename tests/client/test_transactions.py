@@ -87,6 +87,7 @@ async def forget_producers(log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatc
     """Have the log forget all producers without a name, as if very many others had come."""
     with monkeypatch.context() as patch:
         patch.setattr(producers, "MAX_PRODUCERS", 0)
+        patch.setattr(producers, "RECENT_MS", 0)
         await log._connection.call(service_pb2.OpenProducerRequest(), to_leader=True)
 
 

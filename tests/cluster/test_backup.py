@@ -12,7 +12,12 @@ from typing import Any
 
 import pytest
 
-from quorumlog.client import Client, QuorumlogError, TopicPartition
+from quorumlog.backup.cluster_reader import ClusterReader
+from quorumlog.backup.maker import BackupMaker
+from quorumlog.backup.target import DirectoryTarget
+from quorumlog.client import AsyncClient, Client, QuorumlogError, TopicPartition
+from tests.backup import test_restorable
+from tests.backup.test_backup import content, fill, silent
 from tests.chaos.checker import Verdict, check
 from tests.chaos.history import Held, History, Outcome, Write, parse_value, runs_of
 from tests.cluster.load import Load, check_replica
@@ -176,3 +181,20 @@ def test_nodes_that_are_restored_from_different_backups_refuse_each_other(
         cluster.start("n3")
         eventually(lambda: "restored from another backup" in cluster["n3"].log_text(), "n3 has no session")
         assert not client.check_stop("n2").safe
+
+
+async def test_a_backup_survives_a_failover(cluster: NodeCluster, tmp_path: Path) -> None:
+    class Interrupted(ClusterReader):
+        reads = 0
+
+        async def _read_state(self) -> bytes:
+            self.reads += 1
+            if self.reads == 2:  # the check after the copy
+                cluster[cluster.wait_for_leader()].kill()
+            return await super()._read_state()
+
+    target = DirectoryTarget(tmp_path / "backups")
+    async with AsyncClient(cluster.bootstrap_servers) as client:
+        await fill(client, TOPIC, 10)
+        backup = await BackupMaker(Interrupted(client), target, 0, silent).make()
+        assert await test_restorable.restored(target, backup) == await content(client)

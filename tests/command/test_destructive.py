@@ -91,5 +91,7 @@ async def test_every_kind_of_limit_is_counted(client):
     assert "about 3 of 3" in await topic_loss(client, "a", {"retention_bytes": 1})
     assert "compaction deletes" in await topic_loss(client, "a", {"cleanup": "compact"})
     assert "about 6 of 6" in await cluster_loss(client, "log.retention_bytes", "1B")
+    (node,) = (await client.status()).nodes
+    assert await cluster_loss(client, "log.retention_bytes", f"{node.log_bytes}B"), "indexes count too"
     assert "deletes 3 of 3" in await topic_loss(client, "a", {"retention.ms": 1})
     assert "up to 6 of 6" in await cluster_loss(client, "log.retention_age", "1ms")

@@ -46,16 +46,18 @@ async def rewind(log, clock):
     await log.set_setting("log.time", "now")
 
 
-def check_times(log, count):
+async def check_times(log, count):
     """Append times ascend and are not in the future, and each of them is found."""
-    machine = group_of(log).machine
-    views, topic_id = machine.views, machine.topics.named("orders").topic_id
-    times = [views.rows(topic_id, 0, offset, 0, 1)[0][1].append_time_ms for offset in range(count)]
+    reader = group_of(log).reader
+    place = reader.place("orders", 0)
+    async with log.consumer("orders", end="latest") as consumer:
+        times = [record.append_time_ms async for record in consumer]
+    assert len(times) == count
     assert times == sorted(times)
     assert times[-1] <= time.time() * 1000
     for time_ms in set(times):
-        assert views.offset_at_time(topic_id, 0, time_ms) == (times.index(time_ms), time_ms)
-    assert views.offset_at_time(topic_id, 0, times[-1] + 1) is None
+        assert await group_of(log).lookups.offset_at_time(place, time_ms) == (times.index(time_ms), time_ms)
+    assert await group_of(log).lookups.offset_at_time(place, times[-1] + 1) == (count, 0)
     return times
 
 
@@ -71,15 +73,15 @@ async def test_times_ascend_in_segments_and_archives_and_after_a_restart(tmp_pat
             written_ms = time.time_ns() // 1_000_000
             await rewind(log, clock)
         await write(log)
-        times = check_times(log, 175)
+        times = await check_times(log, 175)
         assert times[149] >= written_ms, "no record appears older than it is"
         await purge(log)
-        assert check_times(log, 175) == times
+        assert await check_times(log, 175) == times
         machine = group_of(log).machine
         newest = machine.archives.topics[machine.topics.named("orders").topic_id].files[-1]
         assert machine.views.archive.open(newest).view.last_append_time_ms == times[-1], "it spans the rewind"
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
-        assert check_times(log, 175) == times
+        assert await check_times(log, 175) == times
 
 
 @pytest.mark.parametrize("is_archived", [False, True])
@@ -123,6 +125,7 @@ async def test_unused_groups_and_producers_age_from_the_rewind(log, clock):
     async with log.queue("orders", group="readers") as queue:
         await queue.send(b"job", delay="1h")
     await log.ensure_topic("deleted")
+    await write(log, 1, "deleted")
     await log.delete_topic("deleted")
     await rewind(log, clock)
     machine = group_of(log).machine

@@ -70,9 +70,10 @@ from quorumlog.storage.frame import (
 )
 from quorumlog.storage.index import Index
 from quorumlog.storage.manifest import LogIdentity, Manifest
+from quorumlog.storage.sealed_view import SealedView
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.state import decode_state, encode_state
-from quorumlog.storage.view import ActiveView, BatchRow, SealedView
+from quorumlog.storage.view import ActiveView, BatchRow
 from quorumlog.storage.watermark import ReadSlots, encode_slot
 from tests.kafka import wire as kafka_wire
 

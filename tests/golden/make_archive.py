@@ -2,7 +2,7 @@
 
     python -m tests.golden.make_archive DIRECTORY
 
-Both come of the log in version-2: one with all its records, one with the newest of each key. See make.py.
+They come of the log in version-2: all its records or the newest of each key, merged or not. See make.py.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ END = 13
 EXTENTS = (4, 16), (0, 0)
 
 
-def make(directory: Path, *, newest_only: bool) -> Condensed:
+def make(directory: Path, *, newest_only: bool, merges: bool = False) -> Condensed:
     """Write a file; return what is known of it."""
     directory.mkdir(exist_ok=True)
     log, archive = (SegmentDirectory(OsFiles(stamps=False), path) for path in (LOG, directory))
-    order = CondenseOrder(TOPIC, 0, (), BASES, END, EXTENTS, newest_only=newest_only)
+    order = CondenseOrder(TOPIC, 0, (), BASES, END, EXTENTS, newest_only=newest_only, merges=merges)
     condenser = Condenser(order, OpenFiles(log, archive), "golden")
     for _ in condenser.steps():
         pass
@@ -39,4 +39,5 @@ def make(directory: Path, *, newest_only: bool) -> Condensed:
 
 
 if __name__ == "__main__":
-    print(*(make(Path(sys.argv[1]), newest_only=each).files for each in (False, True)))
+    for merges in (False, True):
+        print(*(make(Path(sys.argv[1]), newest_only=each, merges=merges).files for each in (False, True)))

@@ -92,8 +92,9 @@ def test_this_build_writes_version_2_to_the_byte(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("newest_only", [False, True])
-def test_archive_files_are_written_and_read_as_ever(newest_only: bool, tmp_path: Path) -> None:
-    condensed = make_archive.make(tmp_path, newest_only=newest_only)
+@pytest.mark.parametrize("merges", [False, True])
+def test_archive_files_are_written_and_read_as_ever(newest_only: bool, merges: bool, tmp_path: Path) -> None:
+    condensed = make_archive.make(tmp_path, newest_only=newest_only, merges=merges)
     (name,) = condensed.files
     kept = HERE / "archive" / f"{name:020}.data"
     assert (tmp_path / kept.name).read_bytes() == kept.read_bytes()

@@ -9,7 +9,7 @@ from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import RecordsRedacted, Refused
 from quorumlog.proto import entry_pb2
-from tests.support.commands import MachineOnLog, Operations, create, delete
+from tests.support.commands import MachineOnLog, Operations, append, create, delete
 
 TOPIC = 1
 
@@ -79,6 +79,27 @@ def test_a_deleted_topic_is_noted_until_the_log_begins_behind_it(node: MachineOn
     assert (found.deleted_before, found.deleted_ms) == (0, 0)
     assert node.one(redact(0, done=True)) == (RecordsRedacted(TOPIC),)
     assert found.topics == {}
+
+
+@pytest.mark.parametrize("partition", [0, 7], ids=["stored", "refused"])
+def test_a_deletion_purges_up_to_the_last_batch(node: MachineOnLog, partition: int) -> None:
+    machine = node.machine
+    machine.parts[FeatureLevel].level = 4
+    empty, dropped, written = (node.one(create(name, 1))[0].topic_id for name in "abc")
+    node.one(append(dropped))
+    node.one(append(written, partition=partition))
+    last = machine.applied_index
+    snapshot = entry_pb2.StateSnapshot.FromString(machine.snapshot())
+    machine.topics.delete(written)
+    machine.topics.load(snapshot)()
+    machine.redactions.log_starts_at(last)
+    node.one(delete(empty))
+    node.one(delete(dropped))
+    assert (machine.redactions.deleted_before, machine.redactions.deleted_ms) == (0, 0)
+    node.one(delete(written))
+    assert machine.redactions.deleted_before == last
+    node.one(delete(TOPIC))
+    assert machine.redactions.deleted_before == machine.applied_index, "its batches predate level 4"
 
 
 def finish(through):

@@ -31,7 +31,7 @@ from tests.model.disk import KEYS, PLAIN, copies_in
 from tests.model.kafka import send_as_kafka
 from tests.model.oracle import DAY_MS, SETTLE_S, Oracle, Record
 from tests.model.readers import READERS
-from tests.model.world import World
+from tests.model.world import BATCH_S, World
 from tests.support.keys import write_keys
 
 MINUTE_MS, HOUR_MS, KIB = 60_000, 3_600_000, 1024
@@ -49,6 +49,8 @@ SEGMENTS = one_of(
     {"log.segment_bytes": "64KiB"},
     {},
 )
+# The cleaner's defaults; a file per partition; and also a step per partition, or per segment and file too.
+STEPS = one_of((), ("GROUP_BYTES",), ("GROUP_BYTES", "STEP_S"), ("GROUP_BYTES", "STEP_BYTES"))
 BATCHES = st.lists(st.tuples(one_of(*RECORD_KEYS), one_of(10, 10, None, 40 * KIB)), min_size=1, max_size=4)
 COMPACTED = (
     {"cleanup": "compact"},
@@ -66,7 +68,7 @@ TOPIC_CHANGES = one_of(
     *({"retention_bytes": each} for each in (1, 50 * KIB)),
 )
 TOPICS = st.tuples(
-    one_of(1, 2),
+    one_of(1, 2, 3),
     st.one_of(st.just([]), st.tuples(one_of(*COMPACTED)), st.lists(TOPIC_CHANGES, max_size=2)),
     st.one_of(
         st.just([[(None, 10)]]), st.lists(BATCHES, max_size=3), st.lists(BATCHES, min_size=3, max_size=5)
@@ -121,10 +123,11 @@ class LogModel(RuleBasedStateMachine):
         segments=SEGMENTS,
         file_bytes=one_of(1 << 20, 1),
         has_keys=st.booleans(),
+        steps=STEPS,
         limits=st.lists(LOG_CHANGES, max_size=2),
         topics=st.lists(TOPICS, min_size=1, max_size=3),
     )
-    def begin(self, segments, file_bytes, has_keys, limits, topics):
+    def begin(self, segments, file_bytes, has_keys, limits, topics, steps=()):
         self._directory = tempfile.TemporaryDirectory(prefix="quorumlog-model-", dir=MEMORY)
         self.root = Path(self._directory.name)
         self.data, self.place = self.root / "data", self.root / "backups"
@@ -133,7 +136,7 @@ class LogModel(RuleBasedStateMachine):
         self._errors = BufferingHandler(1000)
         self._errors.addFilter(lambda record: record.levelno >= logging.ERROR or record.exc_info)
         logging.getLogger("quorumlog").addHandler(self._errors)
-        self.world = World(file_bytes)
+        self.world = World(file_bytes, steps)
         self.world.run(self._open())
         for change in limits:
             self.limit_log(change=change)
@@ -166,7 +169,9 @@ class LogModel(RuleBasedStateMachine):
 
     @step(has_topics, which=ANY, change=TOPIC_CHANGES)
     async def alter(self, which, change):
-        topic = self._topic(which)
+        await self._alter(self._topic(which), change)
+
+    async def _alter(self, topic, change):
         await self.log.alter_topic(topic.name, **_options(change))
         self.oracle.alter(topic, change, self.world.now_ms)
 
@@ -244,6 +249,32 @@ class LogModel(RuleBasedStateMachine):
 
     @step(is_killed=st.booleans())
     async def restart(self, is_killed):
+        await self._restart(is_killed)
+
+    @step(
+        has_topics,
+        which=ANY,
+        batches=st.lists(BATCHES, max_size=2),
+        kills=one_of(0, 1, 3),
+        then=TOPIC_CHANGES,
+    )
+    async def interrupt_compaction(self, which, batches, kills, then):
+        """Kill the node after each of a compaction's first steps, then change the topic before the next."""
+        topics = self.oracle.topics.values()
+        topic = _pick([each for each in topics if len(each.partitions) > 1] or topics, which)
+        await self._send(topic, [*batches, [(key, 10) for key in RECORD_KEYS], *[[(b"ada", 40 * KIB)]] * 2])
+        await self._alter(topic, {"cleanup": "compact", "max_compaction_lag": 1000})
+        for number in range(kills + 1):
+            archives = self.log._node._parts.raft_group.machine.archives
+            before, until_ms = archives.changed_at, self.world.now_ms + 4000
+            while archives.changed_at == before and self.world.now_ms < until_ms:  # noqa: ASYNC110 - virtual time
+                await asyncio.sleep(BATCH_S)
+            if number < kills:
+                await self._restart(is_killed=True)
+            await self.wait(0)
+        await self._alter(topic, then)
+
+    async def _restart(self, is_killed):
         before = self.data
         if is_killed:  # the files as they are now, in the middle of any work
             self.data = shutil.copytree(before, self.root / f"data-{next(self._numbers)}")
@@ -260,10 +291,14 @@ class LogModel(RuleBasedStateMachine):
     async def settle(self, jump_ms):
         await self.world.jump(jump_ms / 1000)
         since_ms = self.world.now_ms
+        archive = self.log._node._parts.raft_group.log.archive
         for _ in range(3):
+            unlisted = archive.differences.unlisted
             await self.wait(SETTLE_S / 3)
         (node,) = (await self.log.status()).nodes
         assert (node.alarms, node.topics_to_rewrite) == ((), 0)
+        stale = unlisted & archive.differences.unlisted
+        assert not stale, f"the archive files {stale} were neither published nor deleted"
         self.oracle.check_settled(since_ms, node, copies_in(self.data))
 
     # Backups

@@ -21,6 +21,7 @@ SETTLE_S = 21  # the cleaner looks every second, and a redaction takes a few pas
 GRACE_MS = 10_000  # work that began under earlier settings may end so much later
 OVERHEAD_BYTES = 300  # at most, that the log stores for a record beside its value
 ENTRY_BYTES = SEGMENT_HEADER_BYTES // 2 + 300  # the same for an entry: a segment may end after two
+DERIVED_BYTES = 1024  # an entry's share of its segment's index, view and snapshot
 
 TOPIC_DEFAULTS = {
     "cleanup": "delete",
@@ -256,7 +257,7 @@ class Oracle:
             for limits in topic.settings.recent
         ):
             return True
-        log_bytes = (node.log_end - record.raft_index + 2) * ENTRY_BYTES
+        log_bytes = (node.log_end - record.raft_index + 2) * (ENTRY_BYTES + DERIVED_BYTES)
         log_bytes += sum(
             each.stored_bytes_max
             for each in self._all

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from functools import partial
 from unittest.mock import patch
 
-from quorumlog.node.cleaner import condensing
+from quorumlog.node.cleaner import compaction_steps, condensing, planner
 from quorumlog.proto.deadline import Deadline
 from quorumlog.raft import consensus
 from quorumlog.raft.engine import engine
@@ -20,6 +20,7 @@ EPOCH_S = 1_800_000_000
 TURN_S = 1e-5  # what one turn of the loop takes
 TURNS_MAX = 200_000  # of one call: a hundred times the usual
 BATCH_S = 0.02  # what the condenser takes for a batch, so that other steps happen meanwhile
+SMALLEST = (compaction_steps, "GROUP_BYTES", 1), (planner, "STEP_S", 0), (planner, "STEP_BYTES", 1)
 
 
 class Stuck(AssertionError):
@@ -29,8 +30,11 @@ class Stuck(AssertionError):
 class World(asyncio.BaseEventLoop):
     """When nothing is ready, the clock moves to the next timer. Code on other loops sees the real clocks."""
 
-    def __init__(self, file_bytes=1 << 20):
-        """`file_bytes`: the size at which the condenser begins another archive file."""
+    def __init__(self, file_bytes=1 << 20, smallest=()):
+        """`file_bytes`: the size at which the condenser begins another archive file.
+
+        `smallest`: the constants of the cleaner that get their lowest value.
+        """
         super().__init__()
         self.problems = []  # exceptions that no one has received
         self._now_s = 1.0
@@ -50,6 +54,7 @@ class World(asyncio.BaseEventLoop):
             (engine.syncobj_module, "monotonicTime", monotonic),
             (consensus, "ThreadWorker", _Worker),
             (condensing, "condense", self._condense),
+            *(each for each in SMALLEST if each[1] in smallest),
         ):
             self._patches.enter_context(patch.object(owner, name, stand_in))
 

@@ -9,6 +9,7 @@ import pytest
 
 from quorumlog.client import AsyncClient, InvalidRequest, Topic, UnknownOption, UnknownPartition
 from quorumlog.node.cleaner import cleaner, planner, survey
+from quorumlog.node.cleaner.limit_survey import LimitSurvey
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.topics import TopicSettings
 from tests.node.conftest import StartNode
@@ -38,7 +39,7 @@ async def kept(node: LocalNode, now_ms: int = 0, **limits: int) -> int:
     surveyor = survey.Survey(node.node._parts.raft_group)
     facts = await surveyor.look(RetentionLimits())
     facts.now_ms = now_ms
-    await surveyor.look_at_limits(facts)
+    await LimitSurvey(node.raft_group).add_to(facts)
     start = planner.plan(facts).trims.get(topic.topic_id, [0])[0]
     end: int = topic.partitions[0].next_offset
     return end - start

@@ -98,12 +98,13 @@ async def test_only_a_read_that_would_wait_for_the_disk_takes_a_thread(start_nod
     node = await start_node(log__segment_entries="4")
     await node.create("orders")
     values = await fill(node, 10)
+    await node.fetch("orders", 0, max_bytes=1)  # opens the files
     monkeypatch.setattr(OsFile, "pread_cached", OsFile.pread if is_cached else lambda *_: None)
     executor, submitted = node.raft_group.executor, []
     submit = executor.submit
     monkeypatch.setattr(executor, "submit", lambda *work: submitted.append(work) or submit(*work))
     assert values_in(await node.fetch("orders", 0, max_bytes=1)) == values[:1]
-    assert len(submitted) == (0 if is_cached else 1)
+    assert len(submitted) == (0 if is_cached else 2)  # for the row, and for the body
 
 
 async def test_many_small_batches_take_several_messages(

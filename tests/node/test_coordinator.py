@@ -93,9 +93,7 @@ class Side:
         self.now_s = 100.0
         machine = node.machine
         self.readers = Readers(machine.topics)
-        self.coordinator = Coordinator(
-            machine.groups, machine.topics, self.readers, lambda topic, partition, time_ms: 7
-        )
+        self.coordinator = Coordinator(machine.groups, machine.topics, self.readers)
         (created,) = self.do(create_group=pb.CreateGroup(name="billing"))
         self.group_id = created.group_id
         self.coordinator.start(self.now_s)
@@ -305,14 +303,6 @@ def test_a_new_topic_is_given_to_those_who_named_a_pattern(side: Side) -> None:
     }
 
 
-def test_a_start_by_time_is_looked_up_by_the_leader(side: Side) -> None:
-    settings = pb.GroupSettings(start_time_ms=5)
-    side.do(configure_group=pb.ConfigureGroup(group_id=side.group_id, settings=settings))
-    side.join("a")
-    side.step()
-    assert side.group.topics[1].offset(0) == 7
-
-
 def test_a_large_group_is_assigned_in_steps(side: Side, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "MOVES_MAX", 3)
     side.join("a")
@@ -339,8 +329,8 @@ def test_the_lease_clock_does_not_jump() -> None:
     ("changes", "days"),
     [
         ({}, 1),
-        ({"topics": {1: Ownership(1)}}, 30),
-        ({"topics": {1: Ownership(1)}, "settings": pb.GroupSettings(expires_after_ms=DAY_MS * 7)}, 7),
+        ({"stored_topics": {1: Ownership(1)}}, 30),
+        ({"stored_topics": {1: Ownership(1)}, "settings": pb.GroupSettings(expires_after_ms=DAY_MS * 7)}, 7),
         ({"settings": pb.GroupSettings(expires_after_ms=0)}, None),
     ],
 )
@@ -349,15 +339,15 @@ def test_a_group_that_no_one_uses_expires(side: Side, changes: dict[str, Any], d
     settings = fields.pop("settings")
     group = Group(7, "billing", pb.GROUP_ORDERED, settings, "", epoch=7, emptied_ms=5, **fields)
     after_ms = 5 + (days or 10_000) * DAY_MS
-    assert list(expired([group], side.node.machine.topics, after_ms - 1)) == []
+    assert list(expired([group], side.node.machine, after_ms - 1)) == []
     wanted = [] if days is None else [pb.DeleteGroup(group_id=7, emptied_ms=5)]
-    assert list(expired([group], side.node.machine.topics, after_ms)) == wanted
-    assert list(expired([group], side.node.machine.topics, 0)) == [], "the time is not known"
+    assert list(expired([group], side.node.machine, after_ms)) == wanted
+    assert list(expired([group], side.node.machine, 0)) == [], "the time is not known"
 
 
 def test_a_group_with_members_does_not_expire(side: Side) -> None:
     side.join("a")
-    assert list(expired([side.group], side.node.machine.topics, 10**15)) == []
+    assert list(expired([side.group], side.node.machine, 10**15)) == []
 
 
 def test_a_name_is_forgotten_only_if_it_was_not_used_in_the_meantime(tmp_path: Path) -> None:

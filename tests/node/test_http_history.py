@@ -60,6 +60,19 @@ async def test_rates_and_lags_are_charted(node: LocalNode, monkeypatch: pytest.M
     assert (await ask(node, "/group?name=a/b"))["history"]["series"] == {"lag": [7, 7, 7]}
 
 
+async def test_an_idle_group_of_a_large_table_is_charted_once_viewed(
+    node: LocalNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(f"{History.__module__}.LEVEL_3_GROUPS", 0)
+    await node.create("orders")
+    await node.produce(batch_of("orders", [b"v"] * 10))
+    async with AsyncClient(node.address) as client:
+        await client.commit_offsets("idle", {("orders", 0): 3})
+    for now_s, lags in ((0, []), (5, [7])):
+        await node.http._history.sample(now_s)
+        assert (await ask(node, "/group?name=idle"))["history"]["series"] == {"lag": lags}
+
+
 async def test_topics_are_measured_sorted_and_cut(node: LocalNode) -> None:
     sizes = {}
     for name, values in (("a", [b"x"] * 3), ("b", [b"x" * 900]), ("c", [b"x" * 90] * 2)):

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from quorumlog.node.cleaner import planner
+from quorumlog.node.cleaner import lag, layout, planner
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
 from quorumlog.node.cleaner.plan import Piece
 from quorumlog.node.config.retention_limits import RetentionLimits
@@ -159,6 +159,13 @@ def test_a_purge_ends_the_active_segment_and_then_moves_everything_before_it():
     assert {each.layout.next_base for each in planner.plan(facts).rewrites} == {30}
 
 
+def test_a_purge_ends_the_active_segment_if_no_snapshot_follows_it():
+    facts = log_of(RetentionLimits(), purges=[35], feature_level=4)
+    assert not planner.plan(facts).rolls
+    facts.front[2] = facts.front[2]._replace(is_boundary=False)
+    assert planner.plan(facts).rolls
+
+
 def test_a_purge_waits_for_one_round_of_compactions():
     due = topic_of(2, settings=COMPACT, backlog=Backlog(40, 10 * MIB, 1000))
     facts = log_of(RetentionLimits(), topic_of(1), due, purges=[25])
@@ -186,11 +193,40 @@ def test_only_files_with_redacted_records_or_an_old_key_are_written_again(hidden
     assert (len(move.layout.parts), move.layout.redacted_through) == (3, 7)
 
 
+def test_a_move_skips_the_records_that_the_same_plan_trims():
+    topics = [topic_of(count, settings=TopicSettings(retention_records=count)) for count in (1, 85)]
+    (move,) = planner.plan(log_of(RetentionLimits(), *topics, purges=[35])).rewrites
+    assert move.layout.pieces == [Piece([], [15], takes_log=True)]
+
+
 def test_a_move_merges_tiny_files_and_leaves_large_ones():
     files = [file_of(1, 3, size=10 * MIB), file_of(2, 6), file_of(3, 9)]
     facts = log_of(RetentionLimits(), topic_of(archived=archive_of(*files)), files=files, purges=[15])
     (move,) = planner.plan(facts).rewrites
     assert move.layout.parts == [(1, 10 * MIB), Piece(files[1:], [3], takes_log=True)]
+
+
+@pytest.mark.parametrize("size", [17 << 10, 40_000, 300_000, 5 * MIB])
+def test_moves_write_each_byte_at_most_four_times(size):
+    files, written = [], 0
+    for number in range(1, 2 + 70 * MIB // size):
+        topic, logged = topic_of(archived=archive_of(*files)), layout.Logged(20, size, 0, [number])
+        (piece,) = layout.moved(topic, topic.archived, {f.sum: f for f in files}, logged, 1 << 30).pieces
+        merged = file_of(number, number, size=size + sum(each.size for each in piece.files))
+        files[len(files) - len(piece.files) :] = [merged]
+        written += merged.size
+        assert written <= 4 * number * size
+        assert len(files) <= 3 * layout.FAN_IN
+
+
+def test_the_cleaner_is_behind_if_due_work_does_not_shrink_for_a_period():
+    def alarms(due_bytes):
+        watch = lag.Lag()
+        return [second for second in range(0, 8000, 10) if watch.problems(due_bytes(second), second)]
+
+    assert alarms(lambda second: 10_000 - second) == []
+    assert alarms(lambda second: second % 1000) == []
+    assert alarms(lambda second: 1 + second if second < 3620 else 0) == [3600, 3610]
 
 
 def test_a_corrupt_file_stays_until_it_is_trimmed_and_holds_up_no_move():

@@ -51,7 +51,9 @@ def routes_of(build: Build, directory: Path) -> set[str]:
 @pytest.mark.parametrize("extract", [settings_of, routes_of])
 @pytest.mark.parametrize("commit", COMMITS)
 def test_nothing_of_a_release_is_missing(commit: str, extract: Extract, tmp_path: Path) -> None:
-    assert extract(released_build(commit), tmp_path / "old") - extract(CHECKOUT, tmp_path / "new") == set()
+    missing = extract(released_build(commit), tmp_path / "old") - extract(CHECKOUT, tmp_path / "new")
+    # This default is now the minimum of a rate that follows the data: see docs/how-to/upgrade.md.
+    assert missing <= {'log.scrub_mb_per_s = "4"'}
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.link import Leader, ProduceStream, Response
+from quorumlog.client.connection.link import Leader, ProduceStream, Response, lost
 from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.client.producer.core import ProducerOptions
 from quorumlog.client.producer.producer import AsyncProducer
@@ -64,6 +64,11 @@ class SimulatedStream(ProduceStream):
 
     def cancel(self) -> None:
         """See ResponseStream."""
+        if not self._call.ended:
+            self._call.arrived.put_nowait(
+                (lost(f"{self._call.node.name}:9650", "the stream was cancelled"), None)
+            )
+            self._call.decided.set()
         self._call.cancel()
 
 

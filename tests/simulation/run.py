@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, QuorumlogError, TopicExists
-from quorumlog.node.cleaner import cleaner, planner
+from quorumlog.node.cleaner import cleaner, compaction_steps, planner
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.raft import steady
@@ -38,6 +38,7 @@ TOPIC: Final = "t"
 SECONDS: Final = 30.0
 CLEANER_PAUSE_S: Final = cleaner.PAUSE_S
 LEAST_BYTES: Final = planner.COMPACT_BYTES
+STEP_SIZES: Final = compaction_steps.GROUP_BYTES, planner.STEP_S
 FRONT_BYTES: Final = planner.FREED_BYTES
 PIECE_BYTES: Final = snapshot_sender.PIECE_BYTES
 CALM_COUNT: Final = steady.CALM_COUNT
@@ -119,6 +120,7 @@ class Run:
         planner.FREED_BYTES = 1 if self.mix in ("clean", "compact") else FRONT_BYTES
         undo_s = draw.choice((0.0, 3.0)) if self.mix == "compact" else 0.0
         planner.COMPACT_BYTES = 1 if self.mix == "compact" else LEAST_BYTES
+        compaction_steps.GROUP_BYTES, planner.STEP_S = (1, 0) if self.mix == "compact" else STEP_SIZES
         if self.mix == "compact":
             size = 2 * cluster.log_options.segment_bytes if cluster.seed % 4 == 1 else None
             replay_bytes = draw.choice((0, 2_000, 20_000))

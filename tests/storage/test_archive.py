@@ -7,6 +7,7 @@ import tracemalloc
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Final
 from unittest.mock import patch
 
@@ -30,7 +31,8 @@ from quorumlog.storage.errors import Damaged, NotHere
 from quorumlog.storage.fences import Fences
 from quorumlog.storage.files import DirectoryEntry
 from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.view import ActiveView, BatchRow
+from quorumlog.storage.view_set import ViewSet
 from tests.support.simulated_disk import SimulatedDisk
 
 TOPIC: Final = 3
@@ -215,13 +217,11 @@ def test_times_are_found_behind_what_was_taken_out() -> None:
     shelf = Shelf()
     order = shelf.write([[[Record(b"v", b"k%d" % (number % 3))] for number in range(9)]])
     shelf.condense(replace(order, newest_only=True))
-    row = shelf.archive.row_at_time(TOPIC, 0, 1_002)
-    assert row is not None
-    assert (row.base_offset, row.append_time_ms) == (6, 1_006)
-    assert shelf.archive.row_at_time(TOPIC, 0, 1_009) is None
-
-
-# What could be wrong with the condensing code, or with the memory of the machine that it ran on.
+    views = ViewSet(SimpleNamespace(archive=shelf.archive, bases=(100,), open_view=None))
+    views.begin(ActiveView(100))
+    views.active.ensure(TOPIC, 0, 9)
+    assert views.offset_at_time(TOPIC, 0, 1_002) == (6, 1_006)
+    assert views.offset_at_time(TOPIC, 0, 1_009) is None
 
 
 def _kept(change: Callable[[list[int]], list[int]]) -> tuple[object, str, Any]:

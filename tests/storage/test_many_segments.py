@@ -116,6 +116,7 @@ def test_it_looks_at_a_few_segments_however_many_there_are(operation: str, logs:
     few, many = logs
     looked_at = []
     for log in (few, many):
+        log.views.load_catalogue()
         log._bases = bases = Counted(log._bases)
         OPERATIONS[operation](log)
         looked_at.append(bases.looked_at)
@@ -183,6 +184,7 @@ def test_nothing_is_skipped_between_the_archive_and_a_log_that_begins_later(
     monkeypatch.setattr(log.archive, "rows", lambda *_: [])
     assert [row.base_offset for _, row in log.views.rows(TOPIC, 0, 1, 0, 1)] == [2]
     log._bases = log.bases[5:]
+    log.views.forget_before(log.first_index)
     for offset in (1, 2, 4):
         with pytest.raises(NotHere, match="are not here yet"):
             log.views.rows(TOPIC, 0, offset, 0, 1)

@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from quorumlog.proto.batch import encode_values
 from quorumlog.storage.archive.archive import no_archive
 from quorumlog.storage.errors import Damaged, UnknownVersion
-from quorumlog.storage.view import ActiveView, BatchRow, SealedView
+from quorumlog.storage.sealed_view import SealedView
+from quorumlog.storage.view import ActiveView, BatchRow
 from quorumlog.storage.view_set import OPEN_VIEWS, ViewSet
 
 
@@ -178,11 +179,7 @@ def test_segments_are_read_as_one(counts: list[int], in_memory: int, max_bytes: 
         ended = views.rows(1, 0, offset, max_bytes, max_rows, offset + 1)
         assert ended == located[:1]
     assert views.rows(1, 0, 2 * total, 100, 1) == []
-    measured, offset = 0, 0
-    while offset < 2 * total:
-        size, offset = views.segment_share(1, 0, offset)
-        measured += size
-    assert (measured, offset) == (100 * total, 2 * total)
+    assert views.sizes(1, 0, 0) == (100 * total, 0)
     for time in range(98, 102 + total):
         number = max(0, time - 100)
         found = (2 * number, 100 + number) if number < total else None
@@ -231,7 +228,7 @@ def test_views_stay_in_memory_until_they_are_sealed_and_a_new_start_forgets_them
         views.begin(view)
     assert views.active is made[3]
     views.rows(1, 0, 2, 10, 1)
-    assert source.opened == 1  # to look; the batch itself is in memory
+    assert source.opened == 0
     with pytest.raises(AssertionError, match="oldest"):
         views.sealed(5)
     with pytest.raises(AssertionError, match="active"):

@@ -11,7 +11,8 @@ import pytest
 from quorumlog.proto.batch import encode_values
 from quorumlog.storage.errors import Damaged
 from quorumlog.storage.format import VIEW_ROW, VIEW_WITH_HOLES
-from quorumlog.storage.view import BatchRow, SealedView, Tables, encode_view
+from quorumlog.storage.sealed_view import SealedView
+from quorumlog.storage.view import BatchRow, Tables, encode_view
 
 ROWS = 7
 
@@ -28,8 +29,8 @@ def questions_to(view: SealedView) -> list[Callable[[], object]]:
 @pytest.mark.integration
 @pytest.mark.parametrize("flags", [0, VIEW_WITH_HOLES], ids=["segment", "archive"])
 def test_each_answer_is_right_or_reported_as_damage(flags: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorumlog.storage.view._BLOCK_ROWS", 2)
-    monkeypatch.setattr("quorumlog.storage.view._BLOCK_BYTES", 2 * VIEW_ROW.size)
+    monkeypatch.setattr("quorumlog.storage.sealed_view._BLOCK_ROWS", 2)
+    monkeypatch.setattr("quorumlog.storage.sealed_view._BLOCK_BYTES", 2 * VIEW_ROW.size)
     header, _ = encode_values([b"value"], 1)
     rows = b"".join(VIEW_ROW.pack(*BatchRow.of(header, 1 + n, n, 100 + n, 10 * n)) for n in range(ROWS))
     tables = Tables(0, bytearray(rows), None if flags else array("I", range(ROWS)))

@@ -229,6 +229,10 @@ class LocalConsensus:
     async def spread(self, files: Sequence[int], timeout_s: float) -> None:
         """See ReplicatedLog."""
 
+    def take_unpublished(self) -> dict[int, int]:
+        """See ReplicatedLog."""
+        return {}
+
     def may_start_at(self, base: int) -> bool:
         """See ReplicatedLog."""
         return True

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import time
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from typing import Any
 
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
@@ -16,6 +16,7 @@ from quorumlog.node.http.history.series import POINTS, STEP_S, Columns, Series, 
 from quorumlog.node.http.history.topic_watch import STILL, AskPeers, PeerWatch, Rates, TopicWatch
 from quorumlog.node.http.pace import paced
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.groups import LEVEL_3_GROUPS
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -79,6 +80,8 @@ class History:
 
     def of_group(self, group_id: int) -> dict[str, Any]:
         """Return a group's series."""
+        if group_id not in self._by_group.ids:
+            self._counted_index = -1  # the last count may have skipped it
         return self._dated(self._by_group.watch(group_id))
 
     def _dated(self, columns: Columns) -> dict[str, Any]:
@@ -91,9 +94,17 @@ class History:
         self._counted_index = machine.applied_index
         self._archive_bytes = sum(sum(each.all_sizes) for each in machine.archives.topics.values())
         self._lags = {}
-        async for group in paced(machine.groups):
+        async for group in paced(self._sampled_groups()):
             if lag := sum([sum(lags) async for _, lags in lags_of(machine, group)]):
                 self._lags[group.group_id] = (lag,)
+
+    def _sampled_groups(self) -> Iterable[Group]:
+        """In a large table, an idle group's chart starts only when a viewer asks for it."""
+        groups = self._machine.groups
+        if len(groups) <= LEVEL_3_GROUPS:
+            return groups
+        charted = (each for each in map(groups.find, self._by_group.ids) if isinstance(each, Group))
+        return dict.fromkeys([*groups.active(), *charted])
 
     async def _run(self) -> None:
         while True:

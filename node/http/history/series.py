@@ -47,6 +47,11 @@ class SeriesSet:
         self._names = names
         self._series: dict[int, Series] = {}
 
+    @property
+    def ids(self) -> list[int]:
+        """The ids that have a series."""
+        return list(self._series)
+
     def add(self, values: Mapping[int, Sequence[float]]) -> None:
         """Add a point to every series; an id that is left out gets zeros."""
         for key in values:

@@ -120,7 +120,7 @@ class LiveTails:
             first = max(positions[number], end - share)
             if first >= end:
                 continue
-            first = max(first, self._reader.earliest(place))
+            first = max(first, await self._reader.earliest(place))
             skipped += first - positions[number]
             found, positions[number] = await self._read(place, first, share)
             by_partition.append(found)
@@ -129,7 +129,7 @@ class LiveTails:
 
     async def _read(self, place: Place, first: int, count: int) -> tuple[list[Json], int]:
         """Return at most `count` records from `first` on, and the offset behind them."""
-        selected = self._reader.select(place, first, _READ_BYTES)
+        selected = await self._reader.select(place, first, _READ_BYTES)
         if not selected.located:
             return [], selected.gap_end or first
         oldest = selected.located[0]

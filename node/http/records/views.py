@@ -35,6 +35,7 @@ class RecordViews:
     """See the module."""
 
     def __init__(self, raft_group: RaftGroup, services: Services, live_tails: LiveTails) -> None:
+        self._raft_group = raft_group
         self._reader = raft_group.reader
         self._executor = raft_group.executor
         self._topics = services.topics
@@ -61,7 +62,7 @@ class RecordViews:
         limit = min(query.number(request, "limit") or RECORDS_MAX, RECORDS_MAX)
         positions = await self._positions(request, viewer, places, backwards)
         walks = [
-            Walk(self._reader, place, position, backwards=backwards)
+            Walk(self._raft_group, place, position, backwards=backwards)
             for place, position in zip(places, positions, strict=True)
         ]
         scan = Scan(self._executor, wanted, limit, in_brief)
@@ -84,7 +85,7 @@ class RecordViews:
         partition, offset = (query.as_number(name, given[name]) for name in ("partition", "offset"))
         place = await self._topics.find_partition(given["topic"], partition, HttpCall(viewer))
         scan = Scan(self._executor, RecordFilter({}), 1, in_full)
-        await self._run(viewer, scan, [Walk(self._reader, place, offset, backwards=False)])
+        await self._run(viewer, scan, [Walk(self._raft_group, place, offset, backwards=False)])
         if not scan.records or scan.records[0]["offset"] != offset:
             problem = f"{place.topic.name}/{partition} has no readable record at offset {offset}"
             raise Refusal(Reason.OFFSET_OUT_OF_RANGE, problem)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from quorumlog.node.http.pace import Pace
-from quorumlog.node.raft_group.reader import Place, Reader, Selection
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reader import Place, Selection
 from quorumlog.proto import service_pb2
 
 WINDOW_BYTES: Final = 64 * 1024  # a larger batch is a window of its own, and is read only in its turn
@@ -17,11 +18,12 @@ class Walk:
     The caller moves it past the records of each batch that it takes.
     """
 
-    def __init__(self, reader: Reader, place: Place, position: int, *, backwards: bool) -> None:
+    def __init__(self, raft_group: RaftGroup, place: Place, position: int, *, backwards: bool) -> None:
         self.place = place
         self.backwards = backwards
         self.read_bytes = 0
-        self._reader = reader
+        self._reader = raft_group.reader
+        self._lookups = raft_group.lookups
         self._end = place.partition.next_offset
         self.position = min(position, self._end)
         self._span = 64  # offsets that a window is expected to hold
@@ -39,7 +41,7 @@ class Walk:
         if self._batches:
             return self._batches[-1].append_time_ms
         while self.left:
-            time_ms = self._select_before() if self.backwards else self._select_after()
+            time_ms = await (self._select_before() if self.backwards else self._select_after())
             if time_ms is not None:
                 return time_ms
             await pace.rest()
@@ -53,31 +55,33 @@ class Walk:
         return self._batches.pop() if self._batches else None
 
     async def _read(self, selected: Selection) -> None:
+        message = await self._reader.message(selected, split_bytes=WINDOW_BYTES)
         self.read_bytes += selected.size
-        batches = service_pb2.FetchResponse.FromString(await self._reader.message(selected)).batches
+        batches = service_pb2.FetchResponse.FromString(message).batches
         if not self.backwards:
             self._batches = [each for each in reversed(batches) if end_of(each) > self.position]
         elif selected.next_offset >= self.position:
             self._batches = [each for each in batches if each.base_offset < self.position]
-        else:  # the cleaner has moved the batches, and the window no longer reaches the position
+        else:  # the cleaner has moved the batches, or a split ended before the position
+            self._span = max(1, (self.position - selected.offset) // 2)
             return
         if not self._batches:  # all are redacted
             self.position = selected.offset if self.backwards else selected.next_offset
 
-    def _select_after(self) -> int | None:
-        self.position = max(self.position, self._reader.earliest(self.place))
-        selected = self._reader.select(self.place, self.position, WINDOW_BYTES)
+    async def _select_after(self) -> int | None:
+        self.position = max(self.position, await self._reader.earliest(self.place))
+        selected = await self._reader.select(self.place, self.position, WINDOW_BYTES)
         if not selected.located:
             self.position = selected.next_offset
             return None
         self._selected = selected
-        return selected.located[0][1].append_time_ms
+        return await self._lookups.append_time_ms(selected.located[0], self.position)
 
-    def _select_before(self) -> int | None:
+    async def _select_before(self) -> int | None:
         """Try a window that ends at the position. The log reads only forwards, and compaction leaves gaps."""
-        first = max(self._reader.earliest(self.place), self.position - self._span)
-        selected = self._reader.select(self.place, first, WINDOW_BYTES)
-        rows = [row for _, row in selected.located if row.base_offset < self.position]
+        first = max(await self._reader.earliest(self.place), self.position - self._span)
+        selected = await self._reader.select(self.place, first, WINDOW_BYTES)
+        rows = [each for each in selected.located if each[1].base_offset < self.position]
         if not rows:
             self.position, self._span = first, self._span * 2
             return None
@@ -86,7 +90,7 @@ class Walk:
             return None
         self._span += self._span // 4 + 1
         self._selected = selected
-        return rows[-1].append_time_ms
+        return await self._lookups.append_time_ms(rows[-1], self.position - 1, backwards=True)
 
 
 def end_of(batch: service_pb2.FetchedBatch) -> int:

@@ -81,4 +81,7 @@ def failure(error: Exception, area: Area) -> Fields:
     else:
         refused = refused_for(error)
         code, message = area.get(refused.reason, ErrorCode.unknown_server_error), refused.message
+        is_about_groups = area.get(Reason.BAD_NAME) is ErrorCode.invalid_group_id  # GROUPS, or a variant
+        if is_about_groups and refused.full_table and refused.reason is Reason.BAD_REQUEST:
+            code = ErrorCode.group_max_size_reached  # these responses have no field for the message
     return {"error_code": code, "error_message": message[:MESSAGE_LENGTH_MAX] or None}

@@ -36,9 +36,9 @@ async def _directory(call: KafkaCall, request: Fields) -> Fields:
             for each in range(len(topic.partitions))
             if asked is None or each in asked.get(topic.name, ())
         ]
-        sizes = [await call.context.raft_group.reader.measure(Place(topic, number)) for number in numbers]
+        sizes = {each: await call.context.raft_group.lookups.size(Place(topic, each)) for each in numbers}
         if sizes:
-            partitions = [{"partition_index": each.partition, "partition_size": each.bytes} for each in sizes]
+            partitions = [{"partition_index": each, "partition_size": size} for each, size in sizes.items()]
             topics.append({"name": topic.name, "partitions": partitions})
             await asyncio.sleep(0)
     usage = await asyncio.to_thread(shutil.disk_usage, call.context.config.data)

@@ -173,7 +173,7 @@ def _committed_as_owner(call: KafkaCall, place: Place) -> list[int | None]:
     caller = call.client_id[:CLIENT_ID_LENGTH], call.client.host
     return [
         ownership.offset(place.number)
-        for group in call.context.raft_group.machine.groups
+        for group in call.context.raft_group.machine.groups.active()
         if group.is_classic
         and (ownership := group.topics.get(place.topic.topic_id)) is not None
         and (owner := group.members.get(ownership.owners[place.number])) is not None
@@ -226,7 +226,7 @@ async def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: 
                 continue
             call.caller.require(place.topic.name)  # it may have lost the right while it waited
             most = min(each.max_bytes, room - size)
-            selected = reader.select(place, each.offset, max(0, most))
+            selected = await reader.select(place, each.offset, max(0, most))
         except Exception as error:  # noqa: BLE001 - as above
             each.error, is_ready = error, True
             continue

@@ -17,6 +17,7 @@ from quorumlog.node.service.group.classic.subscriptions import (
     assigned_partitions,
     subscribed_topics,
 )
+from quorumlog.node.service.slices import sliced
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 
@@ -100,7 +101,7 @@ async def list_groups(call: KafkaCall, request: Fields) -> Fields:
         return {}
     groups = [
         {"group_id": group.name, "group_type": _CLASSIC} | _summary(group, keeper.rebalancer(group.name))
-        for group in call.context.raft_group.machine.groups
+        async for group in sliced(call.context.raft_group.machine.groups, each_us=10)
         if call.caller.sees_group(group.name)
     ]
     return {"groups": [each for each in groups if not states or each["group_state"].lower() in states]}

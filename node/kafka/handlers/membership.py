@@ -106,7 +106,8 @@ async def _join(call: KafkaCall, request: Fields) -> Fields:
         try:
             count = keeper.members_of(member.identity)
             require_quota(call.context.raft_group, member.identity, "max_members", count, "members of groups")
-        except Refusal:
+        except Refusal as refusal:
+            keeper.report_full(name, "group_members", refusal.refused.message)
             raise GroupError("group_max_size_reached") from None
     if is_new and not member.instance_id and call.version >= 4:
         rebalancer.offer(member, protocol_type, keeper.now_s())
@@ -114,7 +115,13 @@ async def _join(call: KafkaCall, request: Fields) -> Fields:
         return {"error_code": ErrorCode.member_id_required, "member_id": member.kafka_id}
     waiter = _Waiter()
     member.on_join = waiter.end
-    rebalancer.join(member, protocol_type, keeper.now_s(), is_new=is_new)
+    try:
+        rebalancer.join(member, protocol_type, keeper.now_s(), is_new=is_new)
+    except GroupError as error:
+        if error.code == "group_max_size_reached":
+            problem = f"the limit of {len(rebalancer.members)} members in one group is reached"
+            keeper.report_full(name, "group_members", problem)
+        raise
     keeper.changed(name, rebalancer)
     joined: Joined = await waiter.outcome()
     if was_evicted(call, name):

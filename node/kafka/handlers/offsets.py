@@ -164,6 +164,8 @@ async def _committed(call: KafkaCall, request: Fields, confirmed: Confirmed) -> 
         for entry in topics[-1]["partitions"]:
             number = entry["partition_index"]
             if 0 <= number < len(ownership) and (offset := ownership.offset(number)) is not None:
+                if group is not None and not group.is_classic:  # see Groups.wake
+                    offset = max(offset, topic.partitions[number].start_offset)
                 entry |= {"committed_offset": offset, "metadata": ownership.metadata.get(number, "")}
     return {"topics": topics}
 

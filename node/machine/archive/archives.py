@@ -8,18 +8,19 @@ from itertools import zip_longest
 from typing import Any, Final
 
 from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.feature_level import CLEANER_LEVEL, FeatureLevel
 from quorumlog.node.machine.part import Handler, Part, Parts, Saved
-from quorumlog.node.machine.result import Refused, TopicArchived
+from quorumlog.node.machine.result import Refused, TopicArchived, table_full
 from quorumlog.node.machine.topics import Topics, unknown_id
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
+from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic, CompactionProgress
 
 MAX_FILES: Final = 65_536  # of all topics: 20 bytes each in every state
 _LEVEL_3: Final = dict.fromkeys(
     ("keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written"), 3
 )
+_FIELD_LEVELS: Final = _LEVEL_3 | {"progress": CLEANER_LEVEL}
 
 
 class Archives(Part):
@@ -35,10 +36,15 @@ class Archives(Part):
         self._file_count = 0  # of all topics, without those of undos
         self.on_written: Callable[[int], None] = lambda records: None  # CurrentKey counts them
 
+    @property
+    def file_count(self) -> int:
+        """The number of files that count towards MAX_FILES."""
+        return self._file_count
+
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
         return {
-            "archive_topic": Handler(self._check, self._archive, level=2, field_levels=_LEVEL_3),
+            "archive_topic": Handler(self._check, self._archive, level=2, field_levels=_FIELD_LEVELS),
             "settle_archive": Handler(self._check_settling, self._settle, level=2),
         }
 
@@ -115,7 +121,7 @@ class Archives(Part):
             return Refused(Reason.BAD_REQUEST, f"{len(change.files)} files, {len(change.sizes)} sizes")
         others = self._file_count - len((present or NOT_ARCHIVED).files)
         if others + len(change.files) > MAX_FILES:
-            return Refused(Reason.BAD_REQUEST, f"the archives hold {others} of at most {MAX_FILES} files")
+            return table_full("archive_files", f"the archives hold {others} of at most {MAX_FILES} files")
         return present
 
     def _archive(
@@ -151,6 +157,8 @@ class Archives(Part):
             )
             if present.before is not None and change.HasField("undo"):
                 archived = archived._replace(before=_moved(present.before, change.undo))
+        if change.HasField("progress"):
+            archived = archived._replace(progress=_read_progress(change.progress))
         self._put(change.topic_id, archived)
         self.on_written(change.records_written)
         return TopicArchived(change.topic_id)
@@ -205,19 +213,21 @@ def _with_tombstones(
     context: Context,
 ) -> ArchivedTopic:
     """Note since when tombstones stand alone, and which of them are gone."""
-    marked = present is not None and present.alone_before > 0
-    if marked and not change.tombstones_before:  # they stay for a while yet
-        assert present is not None
-        return archived._replace(
-            alone_before=present.alone_before,
-            alone_since=present.alone_since,
-            alone_since_ms=present.alone_since_ms,
+    last = present or NOT_ARCHIVED
+    if change.progress.pending or (last.alone_before and not change.tombstones_before):
+        archived = archived._replace(
+            alone_before=last.alone_before, alone_since=last.alone_since, alone_since_ms=last.alone_since_ms
         )
-    archived = archived._replace(
-        alone_before=change.young_from or change.next_base,
-        alone_since=context.raft_index,
-        alone_since_ms=context.time_ms,
-    )
+    else:
+        covered = change.young_from or change.next_base
+        archived = archived._replace(
+            # Moves between the steps may have advanced `next_base` beyond what all of them covered.
+            alone_before=min(covered, change.progress.next_base or covered),
+            alone_since=context.raft_index,
+            alone_since_ms=context.time_ms,
+        )
+    if last.alone_before and not change.tombstones_before:  # they stay for a while yet
+        return archived
     if present is None or not any(change.deletes_gone):
         return archived
     gone = zip_longest(present.deletes_gone, change.deletes_gone, fillvalue=0)
@@ -244,7 +254,13 @@ def _read(state: entry_pb2.ArchivedTopicState) -> ArchivedTopic:
         _read(state.before) if state.HasField("before") else None,
         state.dirty_bytes,
         state.dirty_since_ms,
+        _read_progress(state.progress) if state.HasField("progress") else None,
     )
+
+
+def _read_progress(state: entry_pb2.CompactionProgress) -> CompactionProgress:
+    values = (getattr(state, name) for name in CompactionProgress._fields)
+    return CompactionProgress._make(each if isinstance(each, int) else tuple(each) for each in values)
 
 
 def _write(topics: Mapping[int, ArchivedTopic], snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:
@@ -255,6 +271,7 @@ def _write(topics: Mapping[int, ArchivedTopic], snapshot: entry_pb2.StateSnapsho
 def _state_of(archived: ArchivedTopic, topic_id: int = 0) -> entry_pb2.ArchivedTopicState:
     fields = archived._asdict()
     before = fields.pop("before")
+    fields["progress"] = archived.progress and archived.progress._asdict()
     state = entry_pb2.ArchivedTopicState(topic_id=topic_id, **fields)
     if before is not None:
         state.before.CopyFrom(_state_of(before))

@@ -18,9 +18,9 @@ from typing import Any, Final, NamedTuple
 
 from quorumlog.node.machine.archive.archives import Archives
 from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.feature_level import CLEANER_LEVEL, FeatureLevel
 from quorumlog.node.machine.part import Handler, Part, Parts, Saved
-from quorumlog.node.machine.result import RecordsRedacted, Refused
+from quorumlog.node.machine.result import RecordsRedacted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
@@ -56,8 +56,8 @@ class Redactions(Part):
 
     - `topics`: those that have redacted records whose bytes may still be there; from level 3 on, also
       after the topic was deleted.
-    - `deleted_before`: topics were deleted by entries up to this one, the first of them at `deleted_ms`, and
-      their bytes may still be in the log; 0: there are none.
+    - `deleted_before`: entries up to this one may hold bytes of deleted topics, the first of which was
+      deleted at `deleted_ms`; 0: there are none.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -67,6 +67,7 @@ class Redactions(Part):
         self.topics: dict[int, Hidden] = {}
         self.deleted_before = self.deleted_ms = 0
         self._log_start = 0
+        self._topics.on_deleted = self._purge
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """See Part."""
@@ -109,12 +110,21 @@ class Redactions(Part):
         if self.deleted_before < base:
             self.deleted_before = self.deleted_ms = 0
 
-    def forget_topic(self, topic_id: int, context: Context) -> None:
-        """See Part."""
+    def needs_state_after(self, base: int) -> bool:
+        """May a purge have to start the log after this segment?"""
+        oldest = 1 if self._level.level >= CLEANER_LEVEL else base
+        return bool(self.topics) or self.deleted_before >= oldest
+
+    def _purge(self, topic: Topic, context: Context) -> None:
         if self._level.level < 3:
-            self.topics.pop(topic_id, None)
-        self.deleted_before = context.raft_index
-        self.deleted_ms = self.deleted_ms or context.time_ms
+            self.topics.pop(topic.topic_id, None)
+        is_known = self._level.level >= CLEANER_LEVEL and (
+            topic.written_at or not any(each.next_offset for each in topic.partitions)
+        )
+        index = topic.written_at if is_known else context.raft_index
+        if index >= max(1, self._log_start):
+            self.deleted_before = max(self.deleted_before, index)
+            self.deleted_ms = self.deleted_ms or context.time_ms
 
     def rewind_time(self, context: Context) -> None:
         """See Part."""
@@ -168,7 +178,7 @@ class Redactions(Part):
             problem = (
                 f"{self.count} redacted records still wait to leave the disks, at most {MAX_OFFSETS} may"
             )
-            return Refused(Reason.BAD_REQUEST, problem)
+            return table_full("redactions", problem)
         return topic
 
     def _check_done(self, change: entry_pb2.Redact) -> Refused | None:

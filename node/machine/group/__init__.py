@@ -8,6 +8,7 @@
     settles.py      Settles: settle
 
     group.py        Group: members, partitions and events of one group
+    topic_change.py TopicChange: the deletion or growth of a topic, which idle groups defer
     member.py       Member
     ownership.py    Ownership: owner, grant and offset of each partition of a topic
     settled.py      Settled: what is done above a queue's offset, and what has failed

@@ -46,6 +46,7 @@ class Generations(Part):
         return group
 
     def _sync(self, sync: entry_pb2.SyncGroup, group: Group, context: Context) -> GroupConfigured:
+        self._groups.wake(group, context)
         before = {member.kafka_id: member for member in group.members.values()}
         new_ids = count(max([context.stamp, *(each + 1 for each in group.members)]))
         members = []
@@ -63,6 +64,7 @@ class Generations(Part):
         group.members = {member.member_id: member for member in sorted(members)}
         self._set_owners(group, sync.owners, [0, *(member.member_id for member in members)])
         group.regroup(context)
+        self._groups.release_unused(group)
         self._groups.change(group)
         return GroupConfigured(group.group_id)
 

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Collection, Iterator
 from copy import deepcopy
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
 
 from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.group.topic_change import TopicChange
 from quorumlog.node.machine.topics import Topic
 from quorumlog.proto import entry_pb2
 
@@ -54,11 +55,33 @@ class FrozenGroup:
         return content
 
 
+class PatchedGroup(NamedTuple):
+    """A frozen group and the topic changes since, which the thread that encodes a snapshot applies."""
+
+    base: FrozenGroup
+    changes: tuple[TopicChange, ...]
+
+    @classmethod
+    def of(cls, frozen: FrozenGroup | PatchedGroup, changes: tuple[TopicChange, ...]) -> PatchedGroup:
+        """Return `frozen` with further changes."""
+        if isinstance(frozen, PatchedGroup):
+            return cls(frozen.base, frozen.changes + changes)
+        return cls(frozen, changes)
+
+    def fragment(self) -> bytes:
+        """Return the same bytes as freezing the changed group would."""
+        group = Group.of(entry_pb2.StateSnapshot.FromString(self.base.fragment()).groups[0])
+        group.deferred = self.changes
+        return group.freeze().fragment()
+
+
 @dataclass(slots=True, eq=False)
 class Group:
     """One consumer group. Only the state machine changes it, and says so with `change`.
 
     - Every owner, and every member that waits for a partition, is a member.
+    - Only an idle group has deferred changes. Looking it up or reading `topics` applies them, so no
+      operation or snapshot depends on when a node does that.
     """
 
     group_id: int  # stamp
@@ -71,10 +94,49 @@ class Group:
     emptied_ms: int = 0
     has_committed: bool = False
     members: dict[int, Member] = field(default_factory=dict)  # ascending: ids rise
-    topics: dict[int, Ownership] = field(default_factory=dict)
-    events: deque[Event] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
+    stored_topics: dict[int, Ownership] = field(default_factory=dict)  # without the deferred changes
+    deferred: tuple[TopicChange, ...] = ()
+    history: tuple[tuple[Any, ...], ...] = ()  # events as plain tuples, which the garbage collector skips
     classic: entry_pb2.Generation | None = None  # the last one of Kafka consumers; replaced, never changed
-    frozen: FrozenGroup | None = None  # as it is now, if it has not changed since
+    frozen: FrozenGroup | PatchedGroup | None = None  # without the deferred changes; None after any other
+
+    @property
+    def topics(self) -> dict[int, Ownership]:
+        """Its partitions, ascending by topic id."""
+        if self.deferred:
+            self.catch_up()
+        return self.stored_topics
+
+    @topics.setter
+    def topics(self, topics: dict[int, Ownership]) -> None:
+        assert not self.deferred, f"group {self.name}: topics replaced before catch_up()"
+        self.stored_topics = topics
+
+    @property
+    def events(self) -> list[Event]:
+        """Its latest events, oldest first."""
+        return list(map(Event._make, self.history))
+
+    def catch_up(self) -> None:
+        """Apply the deferred topic changes."""
+        changes, self.deferred = self.deferred, ()
+        if changes and self.frozen is not None:
+            self.frozen = PatchedGroup.of(self.frozen, changes)
+        for change in changes:
+            if change.partitions:
+                self._grow(change)
+            else:
+                del self.stored_topics[change.topic_id]
+
+    def _grow(self, change: TopicChange) -> None:
+        ownership = self.stored_topics[change.topic_id]
+        first = len(ownership)
+        ownership.grow(change.partitions)
+        for partition in range(first, change.partitions):
+            if not self.is_classic:
+                ownership.set_offset(partition, 0, change.time_ms)
+            ownership.grant(partition, 0, change.stamp)
+        self.regroup(change)
 
     def with_uuid(self, uuid: bytes) -> Member | None:
         """Return the member that has joined with this number."""
@@ -98,6 +160,11 @@ class Group:
         return self.kind == entry_pb2.GROUP_CLASSIC
 
     @property
+    def is_idle(self) -> bool:
+        """Whether it is a consumer group without members. A queue is never idle."""
+        return not self.members and self.kind != entry_pb2.GROUP_QUEUE
+
+    @property
     def partition_count(self) -> int:
         """How many partitions it keeps."""
         return sum(map(len, self.topics.values()))
@@ -116,7 +183,7 @@ class Group:
             lags[partition] -= settled.done_count
         return lags
 
-    def regroup(self, context: Context) -> None:
+    def regroup(self, context: Context | TopicChange) -> None:
         """Take note of a change of members, subscriptions or assignment."""
         self.epoch = context.stamp
         self.generation += 1
@@ -126,7 +193,8 @@ class Group:
         reason = str(details.pop("reason", ""))
         shortened = reason.encode()[:MAX_REASON_BYTES].decode(errors="ignore")
         place = {name: int(value) for name, value in details.items()}
-        self.events.append(Event(context.time_ms, context.stamp, kind, member_id, reason=shortened, **place))
+        event = Event(context.time_ms, context.stamp, kind, member_id, reason=shortened, **place)
+        self.history = (*self.history[1 - MAX_EVENTS :], tuple(event))
 
     def remove(self, member_ids: Collection[int], context: Context) -> None:
         """End memberships: their partitions go to the members that wait for them, or to no one."""
@@ -144,7 +212,8 @@ class Group:
 
     def freeze(self) -> FrozenGroup:
         """Return it as it is now."""
-        if self.frozen is None:
+        self.catch_up()
+        if not isinstance(self.frozen, FrozenGroup):
             head = entry_pb2.GroupState(
                 group_id=self.group_id,
                 name=self.name,
@@ -182,5 +251,5 @@ class Group:
         made.classic = deepcopy(state.classic) if state.HasField("classic") else None
         made.members = {each.member_id: Member.of(each) for each in state.members}
         made.topics = {each.topic_id: Ownership.of(each) for each in state.topics}
-        made.events.extend(Event(*(getattr(each, name) for name in Event._fields)) for each in state.events)
+        made.history = tuple(map(attrgetter(*Event._fields), state.events))
         return made

@@ -7,22 +7,30 @@ from functools import partial
 from typing import Any, Final
 
 from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.group.group import FrozenGroup, Group
+from quorumlog.node.machine.feature_level import CAPACITY_LEVEL, FeatureLevel
+from quorumlog.node.machine.group.group import FrozenGroup, Group, PatchedGroup
 from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.group.topic_change import TopicChange
+from quorumlog.node.machine.group.usage import Totals, Usage
 from quorumlog.node.machine.part import Handler, Part, Parts, Saved
-from quorumlog.node.machine.result import GroupConfigured, GroupCreated, GroupDeleted, Refused
+from quorumlog.node.machine.result import GroupConfigured, GroupCreated, GroupDeleted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, has_controls, unknown_id
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.protocol import FOR_EVER_MS
 from quorumlog.proto.reason import Reason
 
-MAX_GROUPS: Final = 4_096
+MAX_GROUPS: Final = 65_536
+MAX_QUEUES: Final = 4_096  # a queue needs the leader's attention even without workers
+LEVEL_3_GROUPS: Final = 4_096
+LEVEL_3_PARTITIONS: Final = 131_072
+IDLE_EVENTS: Final = 4  # the history of an idle group in a large table, which bounds the snapshot
 MAX_NAME_BYTES: Final = 249
-MAX_PARTITIONS: Final = 131_072  # of all groups together: 5 MiB
+MAX_PARTITIONS: Final = 1_000_000  # of all groups together: 40 MB
 MAX_ALL_METADATA: Final = 4 << 20  # characters that commits say beside their offsets
 MAX_SETTINGS_BYTES: Final = 16 * 1024  # of a group
-FAIR_METADATA_BYTES: Final = MAX_ALL_METADATA // MAX_PARTITIONS
+MAX_ALL_SETTINGS: Final = LEVEL_3_GROUPS * MAX_SETTINGS_BYTES
+FAIR_METADATA_BYTES: Final = MAX_ALL_METADATA // LEVEL_3_PARTITIONS
 ASSIGNORS: Final = ("", "sticky", "range")
 
 
@@ -38,6 +46,12 @@ class Groups(Part):
         self._topics = parts[Topics]
         self._by_id: dict[int, Group] = {}  # ascending: ids rise
         self._by_name: dict[str, Group] = {}
+        self._readers: dict[int, dict[int, Group]] = {}  # by topic id, then by group id in any order
+        self._with_dead_letters: set[int] = set()  # ids of groups that have, or had, a dead-letter topic
+        self._level = parts[FeatureLevel]
+        self._active: set[int] = set()  # ids of queues, and of groups with members
+        self._unencoded: dict[int, Group] = {}  # idle groups that changed since encode_idle()
+        self._totals = Totals()
         self._changed: dict[int, bool] = {}  # since take_changed()
         # What queues have settled, in order, while anyone listens: a leader's dispatchers.
         self.settles: list[entry_pb2.Settle] | None = None
@@ -45,8 +59,12 @@ class Groups(Part):
     def _check(self) -> None:
         assert {group.name for group in self._by_id.values()} == self._by_name.keys(), "groups: two tables"
         for group in self._by_id.values():
+            if group.deferred:
+                assert group.is_idle, f"group {group.name}: active, with deferred changes"
+                continue
             for topic_id, ownership in group.topics.items():
                 assert self._topics.with_id(topic_id) is not None, f"group {group.name}: topic {topic_id}"
+                assert group.group_id in self._readers[topic_id], f"group {group.name}: not indexed"
                 named = {*ownership.owners, *ownership.pending} - {0, 2**64 - 1}
                 assert named <= group.members.keys(), f"group {group.name}: {named} are no members"
             assert list(group.topics) == sorted(group.topics), f"group {group.name}: topics in any order"
@@ -57,20 +75,73 @@ class Groups(Part):
     def __len__(self) -> int:
         return len(self._by_id)
 
+    @property
+    def usage(self) -> Usage:
+        """The totals of all groups, as of the last change() of each."""
+        return self._totals.current()
+
+    @property
+    def max_groups(self) -> int:
+        """The limit on groups at the current feature level."""
+        return MAX_GROUPS if self._level.level >= CAPACITY_LEVEL else min(MAX_GROUPS, LEVEL_3_GROUPS)
+
+    @property
+    def max_partitions(self) -> int:
+        """The limit on the partitions of all groups at the current feature level."""
+        is_raised = self._level.level >= CAPACITY_LEVEL
+        return MAX_PARTITIONS if is_raised else min(MAX_PARTITIONS, LEVEL_3_PARTITIONS)
+
+    def active(self) -> list[Group]:
+        """Return the queues and the groups with members, ascending by id. All others are idle."""
+        return [self._by_id[group_id] for group_id in sorted(self._active)]
+
+    def encode_idle(self) -> bool:
+        """Encode one changed idle group ahead of the next snapshot. Return False if none is left."""
+        if not self._unencoded:
+            return False
+        group_id, group = self._unencoded.popitem()
+        group.freeze().fragment()
+        self._totals.recount(group_id)
+        return True
+
+    def release_unused(self, group: Group) -> None:
+        """Drop an idle group's topics that have no offsets."""
+        if self._level.level >= CAPACITY_LEVEL and group.is_idle:
+            for topic_id in [key for key, each in group.topics.items() if not any(each.offsets)]:
+                self.drop_topic(group, topic_id)
+
+    def drop_topic(self, group: Group, topic_id: int) -> None:
+        """Remove a topic and its offsets from a group."""
+        del group.topics[topic_id]
+        del self._readers[topic_id][group.group_id]
+
     def find(self, group_id: int) -> Group | Refused:
         """Return the group, or the refusal for an id that none has."""
         group = self._by_id.get(group_id)
         if group is None:
             return Refused(Reason.UNKNOWN_GROUP, f"group id {group_id}: deleted, or never created")
+        if group.deferred:
+            group.catch_up()
         return group
 
     def named(self, name: str) -> Group | None:
         """Return the group of that name, or None."""
-        return self._by_name.get(name)
+        group = self._by_name.get(name)
+        if group is not None and group.deferred:
+            group.catch_up()
+        return group
 
     def change(self, group: Group, *, moves: bool = True) -> None:
         """Take note that a group has changed; `moves`: more than its offsets."""
         group.frozen = None
+        self._totals.stale[group.group_id] = group
+        if group.is_idle:
+            self._active.discard(group.group_id)
+            self._unencoded[group.group_id] = group
+            if len(self._by_id) > LEVEL_3_GROUPS:
+                group.history = group.history[-IDLE_EVENTS:]
+        else:
+            self._active.add(group.group_id)
         self._changed[group.group_id] = moves or self._changed.get(group.group_id, False)
 
     def take_changed(self) -> dict[int, bool]:
@@ -90,29 +161,27 @@ class Groups(Part):
                 added[topic_id] = Ownership(len(topic.partitions))
         if added:  # ascending, as a snapshot has them: a loop must take the same way on every node
             group.topics = dict(sorted((group.topics | added).items()))
+            self._index(group)
 
-    def set_metadata(self, changes: Iterable[tuple[Ownership, int, str]]) -> None:
+    def set_metadata(self, group: Group, changes: Iterable[tuple[int, int, str]]) -> None:
         """Keep what a commit says beside the offset of each partition, as far as there is room."""
         total: int | None = None  # of all groups; counted at most once, when it is needed
-        for ownership, partition, text in changes:
+        for topic_id, partition, text in changes:
+            ownership = group.topics[topic_id]
             before = ownership.metadata.pop(partition, "")
             if total is not None:
                 total -= len(before)
             size = len(text.encode())
             if size > FAIR_METADATA_BYTES:  # else all of them fit
                 if total is None:
-                    total = self.metadata_size()
+                    self._totals.stale[group.group_id] = group
+                    total = self.usage.metadata
                 if size + total > MAX_ALL_METADATA:
                     continue
             if text:
                 ownership.metadata[partition] = text
                 if total is not None:
                     total += len(text)
-
-    def metadata_size(self) -> int:
-        """Return the characters of all commit metadata."""
-        kept = (each.metadata.values() for group in self for each in group.topics.values())
-        return sum(sum(map(len, texts)) for texts in kept)
 
     def why_no_room(self, group: Group, topic_ids: Iterable[int]) -> Refused | None:
         """Return why the group cannot keep these topics, too, or None."""
@@ -125,39 +194,74 @@ class Groups(Part):
 
     def why_not_grow(self, topic: Topic, partitions: int) -> Refused | None:
         """Return why the groups that read a topic have no room for so many partitions more, or None."""
-        readers = sum(topic.topic_id in group.topics for group in self)
+        readers = len(self._readers.get(topic.topic_id, ()))
         return self._why_full(readers * partitions, f"topic {topic.name}")
 
     def _why_full(self, added: int, what: str) -> Refused | None:
-        if not added or sum(each.partition_count for each in self) + added <= MAX_PARTITIONS:
+        if not added or self.usage.partitions + added <= self.max_partitions:
             return None
-        problem = f"groups keep at most {MAX_PARTITIONS} partitions, {added} more do not fit"
-        return Refused(Reason.BAD_REQUEST, f"{what}: {problem}: delete a group")
+        problem = f"groups keep at most {self.max_partitions} partitions, {added} more do not fit"
+        return table_full("group_partitions", f"{what}: {problem}: delete a group")
 
     # Hooks ------------------------------------------------------------------------------------
 
     def forget_topic(self, topic_id: int, context: Context) -> None:
         """See Part."""
-        for group in self:
+        readers = self._readers.pop(topic_id, {})
+        freed = {
+            group_id: -sum(map(len, readers[group_id].stored_topics[topic_id].metadata.values()))
+            for group_id in self._totals.users("metadata") & readers.keys()
+        }
+        self._totals.adjust("metadata", freed)
+        self._change_topic(readers, TopicChange(topic_id, 0, context.stamp, context.time_ms))
+        for group_id in sorted(self._with_dead_letters):
+            group = self._by_id[group_id]
             settings = group.settings
-            is_for_dead = settings.dead_letters == topic_id
-            if is_for_dead:  # records would be tried for ever, or be lost
+            if settings.dead_letters == topic_id:  # records would be tried for ever, or be lost
                 settings.dead_letters, settings.paused_for_ms = 0, FOR_EVER_MS
                 settings.pause_reason = "the topic of its dead letters was deleted"
-            if group.topics.pop(topic_id, None) is not None or is_for_dead:
                 self.change(group)
+
+    def _change_topic(self, readers: Mapping[int, Group], change: TopicChange) -> None:
+        """Apply a change to the active readers. Idle ones defer it: there may be too many for one turn."""
+        if not readers:
+            return
+        before = len(next(iter(readers.values())).topics[change.topic_id])
+        self._totals.adjust("partitions", dict.fromkeys(readers, change.partitions - before))
+        self._unencoded.update(readers)
+        changes = (change,)
+        for group in readers.values():
+            group.deferred += changes
+        for group_id in sorted(self._active & readers.keys()):
+            readers[group_id].catch_up()
+            self.change(readers[group_id])
 
     def rewind_time(self, context: Context) -> None:
         """See Part."""
         for group in self:
             if group.emptied_ms > context.time_ms:
                 group.emptied_ms, group.frozen = context.time_ms, None
+                self._unencoded[group.group_id] = group
 
     def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
-        """See Part: an offset whose record is gone moves to the first one there is, or the group stops."""
+        """See Part: an offset whose record is gone moves to the first one there is, or the group stops.
+
+        In a table beyond the limits of level 3 that would stall every trim, so idle groups wait for wake().
+        """
+        is_large = self._level.level >= CAPACITY_LEVEL and (
+            len(self) > LEVEL_3_GROUPS or self.usage.partitions > LEVEL_3_PARTITIONS
+        )
+        self._lift_groups(self.active() if is_large else self, topic_ids, context)
+
+    def wake(self, group: Group, context: Context, topic_ids: Collection[int] = ()) -> None:
+        """Apply the trims that an idle group has missed, before it is used; by default, of all its topics."""
+        if group.is_idle and self._level.level >= CAPACITY_LEVEL:
+            self._lift_groups([group], topic_ids or group.topics, context)
+
+    def _lift_groups(self, groups: Iterable[Group], topic_ids: Collection[int], context: Context) -> None:
         topics = list(filter(None, map(self._topics.with_id, dict.fromkeys(topic_ids))))
         order = {topic.topic_id: position for position, topic in enumerate(topics)}
-        for group in self:
+        for group in groups:
             if group.is_classic:  # `auto.offset.reset` decides
                 continue
             for position in sorted(order[each] for each in order.keys() & group.topics.keys()):
@@ -170,17 +274,8 @@ class Groups(Part):
 
     def add_partitions(self, topic: Topic, context: Context) -> None:
         """A topic has more partitions: each group that reads it begins there with the first record."""
-        for group in self:
-            ownership = group.topics.get(topic.topic_id)
-            if ownership is not None:
-                first = len(ownership)
-                ownership.grow(len(topic.partitions))
-                for partition in range(first, len(ownership)):
-                    if not group.is_classic:
-                        ownership.set_offset(partition, 0, context.time_ms)
-                    ownership.grant(partition, 0, context.stamp)
-                group.regroup(context)
-                self.change(group)
+        change = TopicChange(topic.topic_id, len(topic.partitions), context.stamp, context.time_ms)
+        self._change_topic(self._readers.get(topic.topic_id, {}), change)
 
     def _lift(self, group: Group, topic_id: int, partition: int, start: int, context: Context) -> None:
         ownership = group.topics[topic_id]
@@ -208,6 +303,9 @@ class Groups(Part):
             return unknown_id(settings.dead_letters)
         if settings.ByteSize() > MAX_SETTINGS_BYTES:
             return Refused(Reason.BAD_REQUEST, f"settings: at most {MAX_SETTINGS_BYTES} bytes")
+        if len(self) > LEVEL_3_GROUPS and self.usage.settings_bytes + settings.ByteSize() > MAX_ALL_SETTINGS:
+            problem = f"settings of all groups: at most {MAX_ALL_SETTINGS} bytes: delete a group"
+            return table_full("group_settings_bytes", problem)
         return None
 
     # Operations -------------------------------------------------------------------------------
@@ -229,9 +327,11 @@ class Groups(Part):
         if existing is not None:
             metadata = (("group_id", str(existing.group_id)),)
             return Refused(Reason.GROUP_EXISTS, f"group {name} exists", metadata)
-        if len(self._by_id) >= MAX_GROUPS:
-            problem = f"groups: there are {MAX_GROUPS}, as many as may be: delete some"
-            return Refused(Reason.BAD_REQUEST, problem)
+        if len(self._by_id) >= self.max_groups:
+            problem = f"groups: the limit of {self.max_groups} is reached: delete unused groups"
+            return table_full("groups", problem)
+        if creation.kind == entry_pb2.GROUP_QUEUE and self.usage.queues >= MAX_QUEUES:
+            return table_full("queues", f"queues: the limit of {MAX_QUEUES} is reached: delete unused queues")
         if creation.kind not in (
             entry_pb2.GROUP_ORDERED,
             entry_pb2.GROUP_QUEUE,
@@ -258,6 +358,7 @@ class Groups(Part):
         self, request: entry_pb2.ConfigureGroup, group: Group, context: Context
     ) -> GroupConfigured:
         group.settings.CopyFrom(request.settings)
+        self._index(group)
         group.emptied_ms = context.time_ms
         group.tell(context, "configured")
         group.regroup(context)  # another assignor may decide otherwise
@@ -278,31 +379,61 @@ class Groups(Part):
     def _delete(self, _deletion: entry_pb2.DeleteGroup, group: Group, _context: Context) -> GroupDeleted:
         del self._by_id[group.group_id]
         del self._by_name[group.name]
+        for topic_id in group.topics:
+            del self._readers[topic_id][group.group_id]
+        self._with_dead_letters.discard(group.group_id)
+        self._active.discard(group.group_id)
+        self._unencoded.pop(group.group_id, None)
+        self._totals.stale[group.group_id] = None
         self._changed[group.group_id] = True
         return GroupDeleted(group.group_id)
 
     def _add(self, group: Group) -> None:
         self._by_id[group.group_id] = group
         self._by_name[group.name] = group
+        self._index(group)
+
+    def _index(self, group: Group) -> None:
+        for topic_id in group.topics:
+            self._readers.setdefault(topic_id, {})[group.group_id] = group
+        if group.settings.dead_letters:
+            self._with_dead_letters.add(group.group_id)
 
     # Snapshots --------------------------------------------------------------------------------
 
     def save(self) -> Saved:
         """See Part. Only groups that changed since the last call are copied: 40 bytes a partition."""
-        return partial(_write, [group.freeze() for group in self])
+        frozen = [group.frozen or group.freeze() for group in self]
+        return partial(_write, frozen, [group.deferred for group in self])
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
         """See Part."""
-        return partial(self._adopt, [Group.of(state) for state in snapshot.groups])
+        groups = [Group.of(state) for state in snapshot.groups]
+        for group, state in zip(groups, snapshot.groups, strict=True):
+            if group.is_idle:  # or the next snapshot would copy them all on the event loop
+                group.frozen = FrozenGroup(state, {})
+                group.frozen.fragment()  # releases the snapshot
+        return partial(self._adopt, groups, Totals(groups))
 
-    def _adopt(self, groups: Sequence[Group]) -> None:
-        self._changed.update(dict.fromkeys(self._by_id, True))
+    def _adopt(self, groups: Sequence[Group], totals: Totals) -> None:
+        self._totals, self._unencoded = totals, {}
+        were_active = self._active
+        self._active = {group.group_id for group in groups if not group.is_idle}
+        self._changed.update(dict.fromkeys(sorted(were_active | self._active), True))
         self._by_id.clear()
         self._by_name.clear()
+        self._readers.clear()
+        self._with_dead_letters.clear()
         for group in groups:
             self._add(group)
-            self._changed[group.group_id] = True
 
 
-def _write(groups: Sequence[FrozenGroup], _snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:
-    return [group.fragment() for group in groups]
+def _write(
+    groups: Sequence[FrozenGroup | PatchedGroup],
+    deferred: Sequence[tuple[TopicChange, ...]],
+    _snapshot: entry_pb2.StateSnapshot,
+) -> Iterable[bytes]:
+    return [
+        (PatchedGroup.of(group, changes) if changes else group).fragment()
+        for group, changes in zip(groups, deferred, strict=True)
+    ]

@@ -11,7 +11,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.part import Handler, Part, Parts, Place
-from quorumlog.node.machine.result import MemberJoined, MembersLeft, Refused
+from quorumlog.node.machine.result import MemberJoined, MembersLeft, Refused, table_full
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
@@ -55,22 +55,23 @@ class Memberships(Part):
         if problem is not None:
             return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
         if join.ByteSize() > FAIR_JOIN_BYTES:  # else all of them fit
-            others = sum(member.size for each in self._groups for member in each.members.values())
+            others = self._groups.usage.member_bytes
             if others + join.ByteSize() > MAX_ALL_JOINS:
                 problem = f"the members of all groups name {MAX_ALL_JOINS} bytes of topics, as many as may be"
-                return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
+                return table_full("subscription_bytes", f"group {group.name}: {problem}")
         if group.with_uuid(join.uuid) is not None or group.instance(join.instance_id) is not None:
             return group
         if len(group.members) >= MAX_MEMBERS_PER_GROUP:
             problem = f"it has {MAX_MEMBERS_PER_GROUP} members, as many as may be"
             return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
-        if sum(len(each.members) for each in self._groups) >= MAX_MEMBERS:
-            return Refused(Reason.BAD_REQUEST, f"groups have {MAX_MEMBERS} members, as many as may be")
+        if self._groups.usage.members >= MAX_MEMBERS:
+            return table_full("group_members", f"groups have {MAX_MEMBERS} members, as many as may be")
         return group
 
     def _join(self, join: entry_pb2.JoinGroup, group: Group, context: Context) -> MemberJoined:
         if group.is_classic:
             self._make_ordered(group, context)
+        self._groups.wake(group, context)
         known = group.with_uuid(join.uuid)
         if known is not None:
             member = Member.joining(known.member_id, join, known.joined_ms)
@@ -113,6 +114,7 @@ class Memberships(Part):
         for member_id, label in labels.items():
             group.tell(context, "left", member_id, reason=f"{label}: {leaving.reason}")
         group.regroup(context)
+        self._groups.release_unused(group)
         self._groups.change(group)
         return MembersLeft(tuple(leaving.member_ids))
 

@@ -19,7 +19,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 
 MAX_METADATA_BYTES: Final = 4_096
-METADATA_IS_FULL: Final = ("full", "metadata")  # in Refused.metadata
+METADATA_IS_FULL: Final = ("full", "offset_metadata_bytes")  # in Refused.metadata
 _KAFKA_OFFSET_MAX: Final = 2**63 - 1
 _KAFKA_FIELDS: Final = {"generation": KAFKA_LEVEL, "deletes": KAFKA_LEVEL}
 
@@ -87,7 +87,7 @@ class GroupOffsets(Part):
     def _why_no_metadata(self, group: Group, topics: _Offsets) -> Refused | None:
         if not any(len(text.encode()) > FAIR_METADATA_BYTES for each in topics for text in each.metadata):
             return None
-        size = self._groups.metadata_size()
+        size = self._groups.usage.metadata
         for step in _steps(topics):
             ownership = group.topics.get(step.topic_id)
             size += len(step.metadata.encode()) - len(
@@ -124,6 +124,8 @@ class GroupOffsets(Part):
         return self._groups.why_no_room(group, [each.topic_id for each in topics]) or group
 
     def _commit(self, commit: entry_pb2.CommitOffsets, group: Group, context: Context) -> OffsetsCommitted:
+        if not group.members:
+            self._groups.wake(group, context, [each.topic_id for each in commit.topics])
         steps = self._kept_steps(group, commit.topics)
         for step in steps:
             ownership = group.topics[step.topic_id]
@@ -135,11 +137,11 @@ class GroupOffsets(Part):
             if commit.release and commit.member_id:
                 ownership.release(step.partition, context.stamp)
         if not commit.keep:
-            self._groups.set_metadata((group.topics[s.topic_id], s.partition, s.metadata) for s in steps)
+            self._groups.set_metadata(group, ((s.topic_id, s.partition, s.metadata) for s in steps))
         if commit.deletes and group.is_classic:  # or the whole topic would count as its lag
             for topic_id in {step.topic_id for step in steps}:
                 if not any(group.topics[topic_id].offsets) and not any(group.topics[topic_id].owners):
-                    del group.topics[topic_id]
+                    self._groups.drop_topic(group, topic_id)
         group.has_committed = True
         if not group.members:
             group.emptied_ms = context.time_ms

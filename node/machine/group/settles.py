@@ -11,7 +11,7 @@ from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.settled import Failure, Run, Settled, runs_of
 from quorumlog.node.machine.part import Handler, Part, Parts, Place
-from quorumlog.node.machine.result import RecordsSettled, Refused
+from quorumlog.node.machine.result import RecordsSettled, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
@@ -91,24 +91,14 @@ class Settles(Part):
             size = len(after)
             if size > before and not self._has_room(before, size - before):
                 problem = f"{size} records wait between others that are done: more have no room"
-                return Refused(Reason.BAD_REQUEST, f"{where}: {problem}")
+                problem += f" (at most {MAX_SETTLED} per partition, and {MAX_ALL_SETTLED} in all queues)"
+                return table_full("queue_acks", f"{where}: {problem}")
         return None
 
     def _has_room(self, before: int, added: int) -> bool:
         size = before + added
-        is_fair = size <= FAIR_SETTLED or self._size + added <= MAX_ALL_SETTLED
+        is_fair = size <= FAIR_SETTLED or self._groups.usage.settled + added <= MAX_ALL_SETTLED
         return is_fair and size <= MAX_SETTLED
-
-    @property
-    def _size(self) -> int:
-        """How much all queues keep."""
-        return sum(
-            len(settled)
-            for group in self._groups
-            if group.kind == entry_pb2.GROUP_QUEUE
-            for ownership in group.topics.values()
-            for settled in ownership.settled.values()
-        )
 
     def _settle(self, settle: entry_pb2.Settle, found: _Finding, context: Context) -> RecordsSettled:
         ownership, partition = found.ownership, settle.partition

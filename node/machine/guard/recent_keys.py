@@ -43,6 +43,11 @@ class RecentKeys(Part):
         self._scope = 0, 0  # the windows belong to this segment (its base) and encryption key (its id)
         self._count = 0  # of the keys that were added since the windows were cleared
 
+    @property
+    def count(self) -> int:
+        """The number of keys that count towards KEYS_MAX."""
+        return self._count
+
     def window(self, partition: PartitionKey, end: int, key_id: int, context: Context) -> Window:
         """Return the window that reaches a partition's end. After a batch without hashes it is empty."""
         window = self._windows.get(partition) if self._scope == (context.view.base, key_id) else None

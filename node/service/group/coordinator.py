@@ -63,12 +63,9 @@ class Coordinator:
         groups: Groups,
         topics: Topics,
         readers: Readers,
-        offset_at: Callable[[int, int, int], int] = lambda *_: 0,
     ) -> None:
-        """`offset_at`: the first offset of topic id, partition, at or after a time in ms."""
         self._groups = groups
         self._topics = topics
-        self._offset_at = offset_at
         self._leases: dict[int, float] = {}  # member id -> when it ends
         self._looks: dict[int, float] = {}  # group id -> when to look at it next; idle groups are absent
         self._epochs: dict[int, tuple[int, float]] = {}  # group id -> epoch, and since when it is known
@@ -84,7 +81,7 @@ class Coordinator:
         self._unsettled.clear()
         self._asked.clear()
         self._stalled.clear()
-        for group in self._groups:
+        for group in self._groups.active():
             if group.is_classic:
                 continue
             for member in group.members.values():
@@ -236,7 +233,6 @@ class Coordinator:
                 topic_id=topic_id,
                 partitions=[partition for partition, _ in places],
                 members=[member_id for _, member_id in places],
-                offsets=self._offsets(group, topic_id, [partition for partition, _ in places]),
             )
         return entry_pb2.Operation(assign_partitions=assignment)
 
@@ -274,13 +270,6 @@ class Coordinator:
         assert topic is not None, f"topic {topic_id} is there"
         stopped = group.topics[topic_id].stopped_at if topic_id in group.topics else {}
         return [number for number in range(len(topic.partitions)) if number not in stopped]
-
-    def _offsets(self, group: Group, topic_id: int, partitions: list[int]) -> list[int]:
-        """Return where to begin, for a group that starts at a time; else the state machine knows."""
-        if group.settings.WhichOneof("start") != "start_time_ms":
-            return []
-        time_ms = group.settings.start_time_ms
-        return [self._offset_at(topic_id, partition, time_ms) for partition in partitions]
 
 
 def _take(

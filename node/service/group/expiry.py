@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from quorumlog.node.machine.feature_level import CAPACITY_LEVEL
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.producer.producer import Producer
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
@@ -14,10 +16,11 @@ from quorumlog.proto.delays import topic_of
 _DAY_MS: Final = 86_400_000
 UNUSED_MS: Final = 30 * _DAY_MS
 NEVER_READ_MS: Final = _DAY_MS  # no member had a partition, and no one has set an offset
+EMPTY_MS: Final = 600_000  # a consumer group with neither offsets nor settings
 UNUSED_NAME_MS: Final = 7 * _DAY_MS  # of a producer without a mark; the others are for operators
 
 
-def expired(groups: Iterable[Group], topics: Topics, now_ms: int) -> Iterator[entry_pb2.DeleteGroup]:
+def expired(groups: Iterable[Group], machine: LogMachine, now_ms: int) -> Iterator[entry_pb2.DeleteGroup]:
     """Yield what deletes a group, unless it is used in the meantime.
 
     A group is used by its members, and without members by commits, seeks, settings, and jobs that wait.
@@ -25,9 +28,9 @@ def expired(groups: Iterable[Group], topics: Topics, now_ms: int) -> Iterator[en
     `now_ms`: by the retention clock, so that one wrong clock deletes no group.
     """
     for group in groups:
-        after_ms = _expires_after_ms(group)
+        after_ms = _expires_after_ms(group, machine)
         is_old = not group.members and after_ms and 0 < group.emptied_ms <= now_ms - after_ms
-        if is_old and not _has_delayed(group, topics):
+        if is_old and not _has_delayed(group, machine.topics):
             yield entry_pb2.DeleteGroup(group_id=group.group_id, emptied_ms=group.emptied_ms)
 
 
@@ -48,7 +51,15 @@ def _has_delayed(group: Group, topics: Topics) -> bool:
     return any(each.next_offset > each.start_offset for each in topic.partitions)
 
 
-def _expires_after_ms(group: Group) -> int:
+def _expires_after_ms(group: Group, machine: LogMachine) -> int:
     if group.settings.HasField("expires_after_ms"):
         return group.settings.expires_after_ms
-    return UNUSED_MS if group.topics else NEVER_READ_MS
+    if (
+        machine.feature_level >= CAPACITY_LEVEL
+        and group.is_idle
+        and not group.settings.ByteSize()
+        and not any(any(each.offsets) for each in group.topics.values())
+    ):
+        return EMPTY_MS
+    unused_ms = machine.log_limits.get(entry_pb2.LOG_GROUP_EXPIRY_MS, UNUSED_MS)
+    return unused_ms if group.topics else min(unused_ms, NEVER_READ_MS)

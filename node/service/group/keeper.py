@@ -13,13 +13,15 @@ from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator, LeaseClock
 from quorumlog.node.service.group.expiry import expired, unused_names
-from quorumlog.node.service.group.queue.keeper import QueueKeeper, offset_at
+from quorumlog.node.service.group.queue.keeper import QueueKeeper
 from quorumlog.node.service.group.readers import Readers
+from quorumlog.node.service.slices import sliced
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
@@ -52,9 +54,7 @@ class GroupKeeper:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self.readers = Readers(self._machine.topics)
-        self._coordinator = Coordinator(
-            self._machine.groups, self._machine.topics, self.readers, self._offset_at
-        )
+        self._coordinator = Coordinator(self._machine.groups, self._machine.topics, self.readers)
         self.queues = QueueKeeper(raft_group, self.readers)
         self._clock: LeaseClock | None = None  # while this node coordinates
         self._awake = Signal()
@@ -181,8 +181,11 @@ class GroupKeeper:
         while True:
             await asyncio.sleep(_EXPIRY_S)
             now_ms = self._raft_group.consensus.retention_time_ms
-            for deletion in list(expired(self._machine.groups, self._machine.topics, now_ms)):
-                await self._clean(entry_pb2.Operation(delete_group=deletion), f"group {deletion.group_id}")
+            async for group in sliced(self._machine.groups, each_us=5):
+                for deletion in expired([group], self._machine, now_ms):
+                    await self._clean(
+                        entry_pb2.Operation(delete_group=deletion), f"group {deletion.group_id}"
+                    )
             for forgetting in list(unused_names(self._machine.producers.named(), now_ms)):
                 operation = entry_pb2.Operation(forget_producers=forgetting)
                 await self._clean(operation, f"producer {forgetting.producer_ids[0]}")
@@ -212,7 +215,7 @@ class GroupKeeper:
             operation = self._coordinator.decide(group_id, now_s)
             if operation is None:
                 await asyncio.sleep(0)
-            else:
+            elif await self._add_start_offsets(operation.assign_partitions):
                 await run_alone(self._raft_group, operation, PROPOSAL_S)
                 if sum(len(each.partitions) for each in operation.assign_partitions.topics) >= MOVES_MAX:
                     await asyncio.sleep(_STEP_PAUSE_S)
@@ -225,10 +228,27 @@ class GroupKeeper:
         except Exception:
             logger.exception("group %d: the coordinator failed", group_id)
 
-    def _offset_at(self, topic_id: int, partition: int, time_ms: int) -> int:
-        """See offset_at. If the file is corrupt, start at 0: the group must not skip records."""
+    async def _add_start_offsets(self, assignment: entry_pb2.AssignPartitions) -> bool:
+        """Complete an assignment of a group that starts at a time. False: that time has changed meanwhile."""
+        if not assignment.topics:
+            return True
+        group = group_of(self._machine.groups.find(assignment.group_id))
+        if group.settings.WhichOneof("start") != "start_time_ms":
+            return True
+        time_ms = group.settings.start_time_ms
+        for topic in assignment.topics:
+            for partition in topic.partitions:
+                topic.offsets.append(await self._offset_at(topic.topic_id, partition, time_ms))
+        return group.settings.start_time_ms == time_ms
+
+    async def _offset_at(self, topic_id: int, partition: int, time_ms: int) -> int:
+        """If a file is corrupt, start at 0: the group must not skip records."""
+        await asyncio.sleep(0)
+        if (topic := self._machine.topics.with_id(topic_id)) is None:
+            return 0
         try:
-            return offset_at(self._machine, topic_id, partition, time_ms)
+            place = Place(topic, partition)
+            return (await self._raft_group.lookups.offset_at_time(place, time_ms, or_earlier=True))[0]
         except Damaged as error:
             logger.warning("topic %d/%d begins at the first record: %s", topic_id, partition, error)
             return 0

@@ -30,7 +30,7 @@ async def group_named(
         return found
     identity = caller.identity
     wanted.creator = identity.name if identity is not None else ""
-    if wanted.creator:
+    if wanted.creator and any(quota.max_groups for quota in raft_group.machine.quotas):
         made = sum(group.creator == wanted.creator for group in groups)
         require_quota(raft_group, wanted.creator, "max_groups", made, "consumer groups")
     try:

@@ -144,12 +144,18 @@ class GroupService:
                 described.ClearField(name)
             response.members.append(described)
         slices, most = Slices(), group.settings.max_attempts or MAX_ATTEMPTS
+        is_ordered = group.kind == entry_pb2.GROUP_ORDERED
+        stops = group.settings.on_gap == entry_pb2.GAP_STOP
         for topic, ownership, bounds in self._copied_topics(group, set(request.topics)):
             for partition, (start, end) in enumerate(bounds):
                 each = response.partitions.add(topic=topic.name, partition=partition, start=start, end=end)
                 _describe_offset(each, ownership, most)
+                if is_ordered and each.HasField("offset") and each.offset < start:  # see Groups.wake
+                    if stops and partition not in ownership.stopped_at:
+                        each.stopped_at = each.offset
+                    each.offset = start
                 if each.HasField("offset") or not group.is_classic:  # as Group.lag
-                    each.waiting_since_ms = self._appended_ms(topic, each)
+                    each.waiting_since_ms = await self._appended_ms(topic, each)
                 await slices.spend(_DESCRIBE_US)
         _hide_topics(response, call.caller)
         return response.SerializeToString()
@@ -219,16 +225,17 @@ class GroupService:
             raise Refusal(Reason.UNKNOWN_GROUP, f"group {name[:249]} does not exist")
         return group
 
-    def _appended_ms(self, topic: Topic, described: service_pb2.GroupPartition) -> int:
+    async def _appended_ms(self, topic: Topic, described: service_pb2.GroupPartition) -> int:
         """Return when the record was appended that comes next; 0: there is none, or it is damaged."""
         offset = max(described.offset, described.start)
         if offset >= described.end or self._machine.topics.with_id(topic.topic_id) is None:
             return 0
         try:
-            ((_, row), *_) = self._machine.views.rows(topic.topic_id, described.partition, offset, 0, 1)
+            lookup = partial(self._machine.views.rows, topic.topic_id, described.partition, offset, 0, 1)
+            located, *_ = await self._raft_group.reader.look_up(lookup)
         except (Damaged, NotHere, ValueError):  # ValueError: retention is about to move the group
             return 0
-        return row.append_time_ms
+        return await self._raft_group.lookups.append_time_ms(located, offset)
 
     def _name_of(self, topic_id: int) -> str:
         topic = self._machine.topics.with_id(topic_id)

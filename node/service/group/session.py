@@ -164,7 +164,9 @@ class MemberSession:
             self._member_id = known.member_id  # it is back, and nothing has changed: no entry
         else:
             if known is None and request.identity:
-                members = (member for each in self._machine.groups for member in each.members.values())
+                members = (
+                    member for each in self._machine.groups.active() for member in each.members.values()
+                )
                 count = sum(member.identity == request.identity for member in members)
                 require_quota(self._raft_group, request.identity, "max_members", count, "consumers in groups")
             _, joined = await run_alone(

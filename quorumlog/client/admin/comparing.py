@@ -53,6 +53,10 @@ class Comparison:
     last_index: int = 0  #: The Raft index of the last compared entry; 0 if there was none.
     #: The nodes that could not be compared to the end, each with its last compared entry (0: none).
     incomplete: dict[str, int] = field(default_factory=dict)
+    #: The number of archive files checked, by node id. Nodes before 0.3.0 cannot check them, and are absent.
+    archive_files: dict[str, int] = field(default_factory=dict)
+    #: The corrupt or missing archive files, by node id and file name.
+    archive_damage: dict[str, dict[str, str]] = field(default_factory=dict)
 
     @property
     def equal(self) -> bool:
@@ -62,7 +66,7 @@ class Comparison:
     @property
     def is_good(self) -> bool:
         """Whether the replicas on the nodes that responded are intact and equal."""
-        return not self.damage and all(each.is_good for each in self.segments)
+        return not self.damage and not self.archive_damage and all(each.is_good for each in self.segments)
 
 
 def comparison(

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import time
+from dataclasses import replace
 from typing import Any, Final
 
 from quorumlog.client.admin.comparing import Comparison, SegmentSum, comparison
 from quorumlog.client.admin.describe import NodeStatus, cluster_status
 from quorumlog.client.base import arguments, errors
+from quorumlog.client.base.retries import Retry
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ResponseStream
@@ -22,22 +25,48 @@ async def sum_segments(
     connection: Connection, node: str, *, bytes_per_second: int = 0, through_index: int = 0
 ) -> list[SegmentSum]:
     """Return the sums of one node, given by id or address: see AsyncClient.sum_segments()."""
-    route = await connection.route_to(node)
-    address = route.address
-    request = arguments.request(
-        service_pb2.SumSegmentsRequest,
-        bytes_per_second=bytes_per_second,
-        through_index=through_index,
-        node_id=route.node_id,
-    )
+    return _segments(await _check_node(connection, node, bytes_per_second, through_index, with_archive=False))
+
+
+def _segments(responses: list[service_pb2.SegmentSum]) -> list[SegmentSum]:
+    return [
+        SegmentSum(each.base, each.last_index, each.bytes, each.crc32c, each.chain, each.error)
+        for each in responses
+        if not (each.archive_file or each.archive_checked)
+    ]
+
+
+async def _check_node(
+    connection: Connection, node: str, bytes_per_second: int, through_index: int, *, with_archive: bool
+) -> list[service_pb2.SegmentSum]:
+    """Return a node's responses. A broken stream starts again, within the request timeout."""
+    retry = Retry(connection.deadline().at_s, connection.random)
+    while True:
+        route = await connection.route_to(node)
+        request = arguments.request(
+            service_pb2.SumSegmentsRequest,
+            bytes_per_second=bytes_per_second,
+            through_index=through_index,
+            node_id=route.node_id,
+            with_archive=with_archive,
+        )
+        try:
+            return await _read_sums(connection, route.address, request)
+        except errors.QuorumlogError as error:
+            if (pause_s := retry.after(error, time.monotonic())) is None:
+                raise
+        await asyncio.sleep(pause_s)
+
+
+async def _read_sums(
+    connection: Connection, address: str, request: service_pb2.SumSegmentsRequest
+) -> list[service_pb2.SegmentSum]:
     await _check_awake(connection, address)  # unlike a stream, a call survives a replaced certificate
     stream = connection.open_consume(Target(address), request)
-    sums: list[SegmentSum] = []
+    sums: list[service_pb2.SegmentSum] = []
     try:
         while (each := await _next_of(stream, connection, address)) is not None:
-            sums.append(
-                SegmentSum(each.base, each.last_index, each.bytes, each.crc32c, each.chain, each.error)
-            )
+            sums.append(each)
     finally:
         stream.cancel()
     return sums
@@ -54,15 +83,22 @@ async def compare_nodes(connection: Connection, bytes_per_second: int = 0) -> Co
         await asyncio.sleep(_POLL_S)
         nodes = await _members(connection)
     sums: dict[str, list[SegmentSum]] = {}
+    archive_files: dict[str, int] = {}
+    archive_damage: dict[str, dict[str, str]] = {}
     no_answer = {node.node_id: node.error for node in nodes if not node.reachable}
     for node_id in [node.node_id for node in nodes if node.reachable]:
         try:
-            sums[node_id] = await sum_segments(
-                connection, node_id, bytes_per_second=bytes_per_second, through_index=through_index
-            )
+            found = await _check_node(connection, node_id, bytes_per_second, through_index, with_archive=True)
         except errors.QuorumlogError as error:
             no_answer[node_id] = error.message
-    return comparison(sums, no_answer, through_index)
+            continue
+        sums[node_id] = _segments(found)
+        if found and found[-1].archive_checked:
+            archive_files[node_id] = sum(bool(each.archive_file) for each in found)
+        if damage := {each.archive_file: each.error for each in found if each.archive_file and each.error}:
+            archive_damage[node_id] = damage
+    compared = comparison(sums, no_answer, through_index)
+    return replace(compared, archive_files=archive_files, archive_damage=archive_damage)
 
 
 async def _members(connection: Connection) -> tuple[NodeStatus, ...]:

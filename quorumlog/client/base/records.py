@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, repeat
 from typing import Generic, NamedTuple
@@ -97,13 +97,18 @@ class RecordBatch:
         if len(self) > _RECORDS_AT_ONCE:
             parts = map(self._part, range(self.first, self.last, _RECORDS_AT_ONCE))
             return chain.from_iterable(map(RecordBatch.records, parts))
-        headers = self.columns.headers
+        headers, merged = self.columns.headers, self.columns.parts
+        times_ms: Iterable[int] = repeat(self.append_time_ms)
+        if merged is not None:
+            times_ms = merged.times_at(
+                self.columns.offset_deltas[self.first : self.last], self.append_time_ms
+            )
         columns = zip(
             repeat(self.topic),
             repeat(self.partition),
             self.offsets,
             self.timestamps_ms,
-            repeat(self.append_time_ms),
+            times_ms,
             self.keys or repeat(None),
             self.values,
             [headers.get(at, ()) for at in range(self.first, self.last)] if headers else repeat(()),
@@ -117,3 +122,29 @@ class RecordBatch:
         last = min(first + _RECORDS_AT_ONCE, self.last)
         place = self.topic, self.partition, self.base_offset
         return RecordBatch(*place, self.append_time_ms, self.columns, first, last, self.fence)
+
+
+def original_batch(merged: RecordBatch, first: int) -> RecordBatch:
+    """Return the records of a merged batch from position `first` to the end of their produced batch.
+
+    Programs never get a merged batch, because they rely on one append time and base offset per batch.
+    """
+    columns, parts = merged.columns, merged.columns.parts
+    assert parts is not None
+    deltas, headers = columns.offset_deltas, columns.headers
+    number = parts.number_at(deltas[first])
+    base, last = parts.offset_deltas[number], first + 1
+    while last < merged.last and 0 <= deltas[last] - base < parts.spans[number]:  # in either direction
+        last += 1
+    keys, own = columns.keys[first:last] if columns.keys else (), deltas[first:last]
+    part = BatchColumns(
+        columns.values[first:last],
+        keys if keys.count(None) < len(keys) else None,
+        columns.first_timestamp_ms,
+        columns.timestamp_deltas[first:last],
+        range(own.start - base, own.stop - base) if isinstance(own, range) else [each - base for each in own],
+        {at - first: headers[at] for at in range(first, last) if at in headers} if headers else {},
+    )
+    time_ms = min(parts.append_times_ms[number], merged.append_time_ms)
+    place = merged.topic, merged.partition, merged.base_offset + base
+    return RecordBatch(*place, time_ms, part, 0, last - first, merged.fence)

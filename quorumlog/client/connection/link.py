@@ -41,7 +41,7 @@ class ResponseStream(Protocol):
         """Return the next response, None after the last one. Raises QuorumlogError."""
 
     def cancel(self) -> None:
-        """End the stream; again and again does no harm."""
+        """End the stream, and make a waiting read() raise. It is idempotent."""
 
     def offer_to(self, take: Callable[[Any], bool]) -> None:
         """While read() waits, offer each response to `take` first; True: it took it. A link need not."""

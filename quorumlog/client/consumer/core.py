@@ -28,7 +28,7 @@ from quorumlog.client.base.errors import (
     UnknownTopic,
     UnreadableBatch,
 )
-from quorumlog.client.base.records import K, Record, RecordBatch, V
+from quorumlog.client.base.records import K, Record, RecordBatch, V, original_batch
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.buffer import AnyCursor, Buffer
 from quorumlog.client.consumer.cursor import Cursor
@@ -118,7 +118,7 @@ class OpenBatch(Generic[K, V]):
     def take_into(self, taken: list[Record[K, V]], count: int) -> None:
         """Add at most `count` records. Raises DeserializationFailed; the next call goes on behind it."""
         if self._records is None:
-            records = self._batch.records()
+            records = self.rest().records()
             if self._deserializers is None:
                 self._records = cast("Iterator[Record[K, V]]", records)  # K and V are bytes
             else:
@@ -131,6 +131,14 @@ class OpenBatch(Generic[K, V]):
             raise
         finally:
             self.left -= len(taken) - before
+
+    def take_batch(self) -> RecordBatch:
+        """Take the remaining records; of a merged batch, only those that were produced together."""
+        whole = self._batch
+        batch = self.rest() if whole.columns.parts is None else original_batch(whole, whole.last - self.left)
+        self.left -= len(batch)
+        self._records = None
+        return batch
 
     def rest(self, offset: int | None = None) -> RecordBatch:
         """Return the batch without the records that were taken, or from `offset` on."""
@@ -348,8 +356,10 @@ class ConsumerCore(Generic[K, V]):
         return self.staging.take(max_records)
 
     def _take(self, max_records: int, max_bytes: int) -> list[Record[K, V]]:
-        if self.handover.batch is not None:
-            self._open = OpenBatch(self.handover.batch, self._deserializers)
+        if (batch := self.handover.batch) is not None:
+            if self._open is not None:  # the merged batch that it was taken from
+                batch = self._open.rest(batch.offsets[0])
+            self._open = OpenBatch(batch, self._deserializers)
             self.handover.batch = None
         taken = self.handover.at_most(max_records)
         bytes_left = min(max_bytes, BATCH_BYTES_MAX)
@@ -376,8 +386,10 @@ class ConsumerCore(Generic[K, V]):
         self._raise_obstacle()
         if self._open is None or not self._open.left:
             return None
-        rest, self._open = self._open.rest(), None
-        return rest
+        batch = self._open.take_batch()
+        if not self._open.left:
+            self._open = None
+        return batch
 
     def hand_over(self, max_records: int, max_bytes: int = sys.maxsize) -> bool:
         """Have records in the handover, as take() gives them; False: none are here."""

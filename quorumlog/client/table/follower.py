@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final, Literal
 
@@ -25,6 +25,7 @@ RETRY_S: Final = 1.0  # after no node answered
 _WAIT_MS: Final = 1000  # so late it hears that it is at the end, if compaction has left no record there
 _LOOK_S: Final = 5.0  # between two looks for new partitions and redactions
 _LOADS_SHARE: Final = 10  # after a load, redactions cause no other for ten times as long
+_POSITIONS_PER_POLL: Final = 16  # read on average while loading; a poll may return a single record
 _CLUSTER_ID_WAIT_MS: Final = 2000
 
 
@@ -89,7 +90,7 @@ class TableFollower:
         """Return when the store has all records before these offsets. Raises what ended the follower."""
         while not self.positions or not all(self._has(partition, end) for partition, end in ends.items()):
             await self._check()
-            if ends.keys() - self.positions.keys():
+            if not ends.keys() <= self.positions.keys():
                 self._look_at_s = 0.0
             self._moved.clear()
             await self._moved.wait()
@@ -165,15 +166,23 @@ class TableFollower:
             self._moved.set()
             began_s = now_s()
             self._look_at_s = began_s + _LOOK_S
+            is_loading, sweep_at_s, polls = True, began_s, 0
             while not await self._is_outdated(topic):
-                is_loading = not all(
+                is_loading = is_loading and not all(
                     self._has(each.partition, each.high_watermark) for each in topic.partitions
                 )
                 records = await consumer.getmany(_WAIT_MS)
                 with self._changing():
                     self._store.apply(records)
                 self._read_until_ms |= {each.partition: each.append_time_ms for each in records}
-                await self._advance(consumer, Counter(each.partition for each in records))
+                counts = Counter(each.partition for each in records)
+                moved: Iterable[int] = counts
+                polls += 1
+                is_due = is_loading and polls * _POSITIONS_PER_POLL >= len(starts)
+                if is_due or not records or now_s() >= sweep_at_s:  # positions also skip deleted records
+                    moved = [partition for _, partition in await consumer.assignment()]
+                    sweep_at_s, polls = now_s() + _WAIT_MS / 1000, 0
+                await self._advance(consumer, moved, counts)
                 self._moved.set()
                 if is_loading and records:
                     self._reload_at_s = now_s() + _LOADS_SHARE * (now_s() - began_s)
@@ -203,10 +212,12 @@ class TableFollower:
         answer: service_pb2.TopicResponse = await self._connection.call(request)
         return answer.topic
 
-    async def _advance(self, consumer: AsyncConsumer[bytes, bytes], counts: Mapping[int, int]) -> None:
+    async def _advance(
+        self, consumer: AsyncConsumer[bytes, bytes], partitions: Iterable[int], counts: Mapping[int, int]
+    ) -> None:
         """Take over the consumer's positions. `counts`: by partition, how many records came."""
-        for topic, partition in await consumer.assignment():
+        for partition in partitions:
             before = self.positions.get(partition, 0)
-            position = self.positions[partition] = await consumer.position(topic, partition)
+            position = self.positions[partition] = await consumer.position(self._topic, partition)
             if position - before > counts.get(partition, 0):
-                self._whole_at[partition] = await consumer.highwater(topic, partition)
+                self._whole_at[partition] = await consumer.highwater(self._topic, partition)

@@ -32,7 +32,6 @@ from quorumlog.command.terminal.node_notes import (
 )
 from quorumlog.command.terminal.output import (
     Styled,
-    counted,
     lasting,
     note,
     print_structured,
@@ -204,7 +203,7 @@ async def undo_clean(options: Options) -> int:
         if not undone:
             note("no topic was compacted in the last hour")
         for topic in undone:
-            say(f"{topic.name}: {counted(topic.records, 'record')} again; compaction is off")
+            say(f"{topic.name}: compaction is undone and turned off")
     return 0
 
 

@@ -307,6 +307,7 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
     "CLEANER_BLOCKED": ("failed", "old or redacted records stay on the disks until that cause is removed"),
     "KEY_MISSING": ("failed", "give it the encryption key that the cluster uses: see quorumlog key ls"),
     "KEY_NOT_SHARED": ("failed", "encryption begins when every member runs with the key: quorumlog key ls"),
+    "TABLE_NEARLY_FULL": ("warning", "at least 80% full: delete unused entries; see docs/limits.md"),
     "KEY_ROTATION_DUE": ("warning", "rotate the encryption key: quorumlog key new, then quorumlog key use"),
     "LOG_TIME_AHEAD": (
         "failed",

@@ -148,6 +148,14 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "It has used a quarter of the encryptions that are safe with one key.",
     ),
     Alert(
+        "QuorumlogTableNearlyFull",
+        "warning",
+        'max by (cluster) (quorumlog_alarm{alarm="table_nearly_full"}) == 1',
+        "1m",
+        "A table of the cluster's state is 80% full",
+        "New entries are refused at its limit. `quorumlog doctor` names the table.",
+    ),
+    Alert(
         "QuorumlogLogTimeAhead",
         "warning",
         'max by (cluster) (quorumlog_alarm{alarm="log_time_ahead"}) == 1',
@@ -240,6 +248,14 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         "10m",
         "{{ $labels.instance }} cannot repair its data",
         "{{ $value }} damaged files have no good copy on any node that it reaches.",
+    ),
+    Alert(
+        "QuorumlogScrubBehind",
+        "warning",
+        "quorumlog_scrub_overdue_seconds > 0",
+        "1h",
+        "{{ $labels.instance }} verifies its files too slowly",
+        "No scrub has completed for 1.2 times log.scrub_period, so corruption can go unnoticed for longer.",
     ),
     Alert(
         "QuorumlogOverloaded",

@@ -16,6 +16,10 @@ if TYPE_CHECKING:
     from quorumlog.client.admin.describe import Topic
     from quorumlog.client.aio import AsyncClient
 
+# The size limit also counts indexes and views: about this much for an entry with one batch, and per record.
+_ENTRY_BYTES = 96
+_RECORD_BYTES = 4
+
 
 def declined_loss(options: Options, loss: Callable[[AsyncClient], Coroutine[Any, Any, str]]) -> int | None:
     """On a terminal, ask for confirmation if `loss` describes one. Return the exit code of a refusal."""
@@ -77,7 +81,10 @@ async def cluster_loss(client: AsyncClient, key: str, value: str) -> str:
     if is_age:
         count = sum([sum((await _expired(client, each, limit)).values()) for each in topics])
     else:
-        count = _beyond(total, max(node.log_bytes for node in (await client.status()).nodes), limit)
+        nodes = (await client.status()).nodes
+        size = max(each.log_bytes + _ENTRY_BYTES * (each.log_end - each.log_start) for each in nodes)
+        size += sum(each.archived.bytes for each in topics if each.archived) + _RECORD_BYTES * total
+        count = _beyond(total, size, limit)
     bound = "up to" if is_age else "up to about"  # only whole segments are deleted
     return (
         f"this limit deletes {bound} {count:,} of {counted(total, 'record')} in all topics" if count else ""

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from quorumlog.proto.peer_pb2 import FilesHeld, HoldFiles, PeerMessage
+from quorumlog.proto.peer_pb2 import FetchSegment, FilesHeld, HoldFiles, PeerMessage
 from quorumlog.raft.base.errors import Busy, NotConfirmed, NotLeader, RaftError
 from quorumlog.raft.replication.leader import Leader
 from quorumlog.raft.site import Site
@@ -24,10 +24,12 @@ PATIENCE_S: Final = 10.0
 @dataclass(slots=True)
 class _Spread:
     files: Sequence[int]
+    timeout_s: float  # without progress
     deadline: float
     resolve: Callable[[RaftError | None], None]
     patience_ends: float = math.inf
     holders: set[str] = field(default_factory=set)
+    positions: dict[tuple[str, int], float] = field(default_factory=dict)  # the highest, by peer and file
 
 
 class FileSpreader:
@@ -47,10 +49,10 @@ class FileSpreader:
     def begin(
         self, files: Sequence[int], timeout_s: float, resolve: Callable[[RaftError | None], None]
     ) -> None:
-        """Resolve when a majority has the files. Raises Busy."""
+        """Resolve when a majority has the files, or after `timeout_s` without progress. Raises Busy."""
         if self._spread is not None:
             raise Busy("other archive files are on their way to the nodes")
-        self._spread = _Spread(files, self._clock() + timeout_s, resolve)
+        self._spread = _Spread(files, timeout_s, self._clock() + timeout_s, resolve)
         self._look_now()
 
     def deadline(self) -> float:
@@ -67,8 +69,9 @@ class FileSpreader:
             self._end(NotLeader(self._engine.leader_id, None, self._engine.term))
         elif self._is_done(spread, now):
             self._end(None)
-        elif now >= spread.deadline:
-            self._end(NotConfirmed("no majority of the nodes has got the archive files in time"))
+        elif now >= spread.deadline and not now < spread.patience_ends < math.inf:
+            problem = f"copying archive files to a majority made no progress for {spread.timeout_s:g} s"
+            self._end(NotConfirmed(problem))
         else:
             message = PeerMessage(term=self._engine.term, hold_files=HoldFiles(files=spread.files))
             for peer_id in sorted(self._sessions):
@@ -77,9 +80,26 @@ class FileSpreader:
 
     def on_held(self, peer_id: str, message: FilesHeld) -> None:
         """A peer says which files it has."""
-        if self._spread is not None and set(message.files) >= set(self._spread.files):
-            self._spread.holders.add(peer_id)
+        spread = self._spread
+        if spread is None:
+            return
+        held = set(message.files)
+        for file in held.intersection(spread.files):
+            self._advance(spread, peer_id, file, math.inf)
+        if held.issuperset(spread.files):
+            spread.holders.add(peer_id)
             self._look_now()
+
+    def on_fetch(self, peer_id: str, request: FetchSegment) -> None:
+        """A peer requests a chunk, so it has received the earlier ones."""
+        if self._spread is not None and request.base in self._spread.files:
+            self._advance(self._spread, peer_id, request.base, request.position)
+
+    def _advance(self, spread: _Spread, peer_id: str, file: int, position: float) -> None:
+        """Extend the deadline, unless the peer only repeats a copy that has failed."""
+        if position > spread.positions.get((peer_id, file), 0):
+            spread.positions[peer_id, file] = position
+            spread.deadline = self._clock() + spread.timeout_s
 
     def _look_now(self) -> None:
         self._ask_at = self._clock()

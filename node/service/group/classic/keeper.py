@@ -8,6 +8,7 @@ from typing import Final
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.memberships import MAX_ALL_JOINS, MAX_MEMBERS
+from quorumlog.node.machine.result import table_full
 from quorumlog.node.machine.topics import Topics
 from quorumlog.node.raft_group.leadership import not_leader
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
@@ -70,12 +71,22 @@ class ClassicKeeper:
         """Raise GroupError unless a group may get so many members and bytes more."""
         all_members, all_bytes = map(sum, zip((members, size), *self._usage.values(), strict=True))
         own_bytes = self._usage.get(name, (0, 0))[1] + size
-        if all_members > MAX_MEMBERS or all_bytes > MAX_ALL_JOINS or own_bytes > GROUP_BYTES_MAX:
-            raise GroupError("group_max_size_reached")
+        for table, used, limit, what in (
+            ("group_members", all_members, MAX_MEMBERS, "members in all groups"),
+            ("subscription_bytes", all_bytes, MAX_ALL_JOINS, "bytes of subscriptions in all groups"),
+            ("subscription_bytes", own_bytes, GROUP_BYTES_MAX, "bytes of subscriptions in one group"),
+        ):
+            if used > limit:
+                self.report_full(name, table, f"the limit of {limit} {what} is reached")
+                raise GroupError("group_max_size_reached")
+
+    def report_full(self, name: str, table: str, problem: str) -> None:
+        """Log the limit behind a refusal, since Kafka's response cannot name it."""
+        self._machine.on_table_full(table_full(table, f"group {name}: {problem}"))
 
     def members_of(self, identity: str) -> int:
         """Return how many members a client has in all groups, those that are still joining included."""
-        groups = [group for group in self._machine.groups if not group.is_classic]
+        groups = [group for group in self._machine.groups.active() if not group.is_classic]
         names = [member.identity for group in groups for member in group.members.values()]
         names += [member.identity for each in self._rebalancers.values() for member in each.members.values()]
         return names.count(identity)
@@ -100,7 +111,7 @@ class ClassicKeeper:
         while not self._raft_group.consensus.is_leader:  # then the state has all that earlier leaders did
             await self._awake.wait(self._awake.count)
         clock = self._clock = LeaseClock(asyncio.get_running_loop().time)
-        for group in self._machine.groups:
+        for group in self._machine.groups.active():
             if group.is_classic and group.members:
                 self.changed(group.name, Rebalancer.of(group, clock()))
         while True:

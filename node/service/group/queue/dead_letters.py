@@ -74,7 +74,7 @@ class DeadLetters:
         reader = self._raft_group.reader
         problem = "the record was redacted, or removed by compaction"
         try:
-            message = await reader.message(reader.select(place, offset, 1))
+            message = await reader.message(await reader.select(place, offset, 1))
             for fetched in service_pb2.FetchResponse.FromString(message).batches:
                 check_batch(fetched.header, fetched.body)
                 batch = ParsedBatch(fetched.header, fetched.body, max_batch_bytes=MAX_BYTES)

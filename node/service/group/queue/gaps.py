@@ -33,7 +33,7 @@ class Gaps:
         hidden = self._machine.redactions.hidden(*place.key)
         return (
             bisect_left(hidden, first) < bisect_left(hidden, end)
-            or self._machine.views.is_archived(*place.key, first)
+            or not self._reader.look_up_now(lambda: not self._machine.views.is_archived(*place.key, first))
             or place.topic.name.startswith(PREFIX)  # a batch of delayed jobs is copied with its gaps
         )
 
@@ -44,7 +44,7 @@ class Gaps:
         """
         gaps, offset = Settled(), first
         while offset < end:
-            selected = self._reader.select(place, offset, 1)
+            selected = await self._reader.select(place, offset, 1)
             row = selected.located[0][1] if selected.located else None
             if row is None or row.base_offset > offset:
                 present = following = selected.gap_end if row is None else row.base_offset

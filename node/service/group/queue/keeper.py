@@ -12,7 +12,6 @@ from itertools import groupby, islice
 from typing import Any, Final, Protocol
 
 from quorumlog.node.machine.group.settled import Failure, Settled
-from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -33,7 +32,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
-from quorumlog.storage.errors import Damaged, KeyMissing, NotHere
+from quorumlog.storage.errors import KeyMissing, NotHere, StorageError
 
 logger = logging.getLogger(__name__)
 
@@ -189,7 +188,7 @@ class QueueKeeper:
         self._machine.groups.settles = []
         try:
             slices = Slices()
-            for group in list(self._machine.groups):
+            for group in self._machine.groups.active():
                 self._follow(group.group_id, clock())
                 await slices.spend(_LOOK_US + 5 * group.partition_count)
             while True:
@@ -224,7 +223,10 @@ class QueueKeeper:
                 continue
             try:
                 if expires:
-                    self._expire(dispatcher, now_s)
+                    await self._expire(dispatcher, now_s)
+                    if self._dispatchers.get(group_id) is not dispatcher:
+                        continue
+                    now_s = clock()
                 if settles:
                     self._settle_overdue(dispatcher, now_s)
                     lanes.move_on(dispatcher)
@@ -333,7 +335,7 @@ class QueueKeeper:
             failure = Failure(attempt, min(delay_ms, MAX_DELAY_MS))
             await self.settler.settle(where, (), [(offset, failure)])
 
-    def _expire(self, dispatcher: Dispatcher, now_s: float) -> None:
+    async def _expire(self, dispatcher: Dispatcher, now_s: float) -> None:
         """Settle what is too old; waits that have begun under another leader do not begin again."""
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
@@ -341,15 +343,18 @@ class QueueKeeper:
         before_ms = now_ms - group.settings.max_age_ms
         if not group.settings.max_age_ms or before_ms <= 0 or dispatcher.is_asking(now_s):
             return
-        for place, partition in dispatcher.partitions.items():
+        for place, partition in list(dispatcher.partitions.items()):
+            topic = self._machine.topics.with_id(place[0])
+            if topic is None or dispatcher.partitions.get(place) is not partition:
+                continue
             # Delayed jobs in lanes are meant to be old.
             if not dispatcher.has_open_records(place) or not dispatcher.is_source(place):
                 continue
             try:
-                runs = partition.withdraw(offset_at(self._machine, *place, before_ms))
-            except (Damaged, NotHere):  # retried at the next look
+                end, _ = await self._raft_group.lookups.offset_at_time(TopicPlace(topic, place[1]), before_ms)
+            except (StorageError, Refusal):  # retried at the next look
                 continue
-            if runs:
+            if dispatcher.partitions.get(place) is partition and (runs := partition.withdraw(end)):
                 where = Where(group.group_id, place, partition.granted_at)
                 self._do(self.settler.give_up(where, runs, entry_pb2.EXPIRED, "too old"))
 
@@ -372,11 +377,3 @@ class QueueKeeper:
             logger.warning("a record of a queue waits: %s", error)
         except Exception:
             logger.exception("a record of a queue cannot be settled")
-
-
-def offset_at(machine: LogMachine, topic_id: int, partition: int, time_ms: int) -> int:
-    """Return the first offset appended at that time or later, or the end. Raises Damaged, NotHere."""
-    if (found := machine.views.offset_at_time(topic_id, partition, time_ms)) is not None:
-        return found[0]
-    topic = machine.topics.with_id(topic_id)
-    return topic.partitions[partition].next_offset if topic is not None else 0

@@ -69,7 +69,8 @@ class Lanes:
         offset = dispatcher.group.topics[topic.topic_id].offset(lane) or 0
         if where in self._moving or offset >= topic.partitions[lane].next_offset:
             return
-        head = self._machine.views.rows(topic.topic_id, lane, offset, 0, 1)
+        views = self._machine.views
+        head = self._raft_group.reader.look_up_now(lambda: views.rows(topic.topic_id, lane, offset, 0, 1))
         if not head or self._left_ms(where, head[0][1]) is not None:
             task = self._moving[where] = self._do(self._move(where, topic, offset))
             task.add_done_callback(lambda _: self._moving.pop(where))
@@ -85,7 +86,7 @@ class Lanes:
     async def _move(self, where: Where, topic: Topic, offset: int) -> None:
         """Move the jobs at the head of a lane. Raises Refusal, Damaged, raft.errors."""
         reader = self._raft_group.reader
-        selected = reader.select(Place(topic, where.place[1]), offset, DEFAULT_BYTES)
+        selected = await reader.select(Place(topic, where.place[1]), offset, DEFAULT_BYTES)
         message = await reader.message(selected)
         fetched = {each.base_offset: each for each in service_pb2.FetchResponse.FromString(message).batches}
         moves, gaps = [], [(offset, selected.gap_end)]  # gaps: of redacted jobs

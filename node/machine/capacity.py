@@ -1,0 +1,61 @@
+"""The state machine's bounded tables. Gauges, the alarm and `quorumlog doctor` all derive from this list."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from quorumlog.node.machine import access, clock_changes, current_key, settings, topics
+from quorumlog.node.machine.archive import archives, redactions
+from quorumlog.node.machine.group import groups, memberships, settles
+from quorumlog.node.machine.guard import recent_keys
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.producer import producers
+
+NEARLY_FULL: Final = 0.8
+
+
+class Table(NamedTuple):
+    """One bounded table. Its refusals carry its name: see result.table_full."""
+
+    name: str
+    used: int
+    limit: int
+    evicts: bool = False  # it drops old entries instead of refusing new ones, so being full is normal
+
+    @property
+    def is_nearly_full(self) -> bool:
+        """Whether an operator should act before requests are refused."""
+        return not self.evicts and self.used >= NEARLY_FULL * self.limit
+
+
+def tables(machine: LogMachine) -> list[Table]:
+    """Return every table, with the limit at the current feature level."""
+    usage, writers = machine.groups.usage, machine.producers
+    named, evicts = writers.named(), not writers.protects_recent
+    max_producers = producers.MAX_PRODUCERS if evicts else producers.MAX_RECENT_PRODUCERS
+    max_streams = producers.MAX_STREAMS if evicts else producers.MAX_RECENT_STREAMS
+    guard_keys = machine.parts[recent_keys.RecentKeys].count
+    return [
+        Table("partitions", machine.topics.partition_count, topics.MAX_PARTITIONS),  # it bounds topics too
+        Table("archive_files", machine.archives.file_count, archives.MAX_FILES),
+        Table("redactions", machine.redactions.count, redactions.MAX_OFFSETS),
+        Table("producers", len(writers), max_producers, evicts),
+        Table("producer_partitions", writers.stream_count, max_streams, evicts),
+        Table("producer_names", writers.pinned_name_count, producers.MAX_NAMES),
+        Table("named_partitions", sum(len(each.streams) for each in named), producers.MAX_KEPT_STREAMS),
+        Table("groups", len(machine.groups), machine.groups.max_groups),
+        Table("queues", usage.queues, groups.MAX_QUEUES),
+        Table("group_partitions", usage.partitions, machine.groups.max_partitions),
+        Table("group_settings_bytes", usage.settings_bytes, groups.MAX_ALL_SETTINGS),
+        Table("group_members", usage.members, memberships.MAX_MEMBERS),
+        Table("subscription_bytes", usage.member_bytes, memberships.MAX_ALL_JOINS),
+        Table("offset_metadata_bytes", usage.metadata, groups.MAX_ALL_METADATA),
+        Table("queue_acks", usage.settled, settles.MAX_ALL_SETTLED),
+        Table("users", len(machine.access.users), access.MAX_USERS),
+        Table("roles", len(machine.access.roles), access.MAX_ROLES),
+        Table("grants", len(machine.access.grants), access.MAX_GRANTS),
+        Table("quotas", len(machine.quotas), settings.MAX_QUOTAS),
+        Table("guard_keys", guard_keys, recent_keys.KEYS_MAX, evicts=True),
+        Table("encryption_keys", machine.current_key.key_count, current_key.MAX_KEYS, evicts=True),
+        Table("clock_steps", len(machine.clock_changes.steps), clock_changes.MAX_STEPS, evicts=True),
+    ]

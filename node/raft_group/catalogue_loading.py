@@ -1,0 +1,35 @@
+"""Loads new files into the catalogue in the background, so that no request has to wait for that."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from quorumlog.node.raft_group.reader import Reader
+from quorumlog.storage.archive.archived_topic import ArchivedTopic
+from quorumlog.storage.errors import StorageError
+from quorumlog.storage.view_set import ViewSet
+
+_PAUSE_S: Final = 1.0
+
+
+async def keep_catalogue_loaded(reader: Reader, views: ViewSet) -> None:
+    """Run until cancelled."""
+    archive, loaded = views.archive, dict[int, ArchivedTopic]()
+
+    def load_topic(topic_id: int) -> None:
+        if topic_id in archive.topics:
+            archive.files_of(topic_id)
+
+    while True:
+        await asyncio.sleep(_PAUSE_S)
+        with suppress(StorageError):  # for example no free descriptor: the next round continues
+            await reader.look_up(views.load_catalogue)
+            if loaded != archive.topics:
+                topics = dict(archive.topics)
+                for topic_id in [each for each in topics if topics[each] is not loaded.get(each)]:
+                    await reader.look_up(partial(load_topic, topic_id))
+                    await asyncio.sleep(0)
+                loaded = topics

@@ -1,0 +1,115 @@
+"""Lookups: the append times and sizes of partitions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Hashable, Sequence
+from concurrent.futures import Executor
+from contextlib import suppress
+from functools import partial
+
+from quorumlog.node.raft_group.merged import AppendTimes
+from quorumlog.node.raft_group.reader import Place, Reader
+from quorumlog.proto import service_pb2
+from quorumlog.proto.batch import ENCODING_MERGED
+from quorumlog.storage.archive.merging import first_append_time_ms
+from quorumlog.storage.errors import StorageError
+from quorumlog.storage.view_set import Located, ViewSet
+
+_APPEND_TIMES_KEPT = 1_024  # at most 8 MiB; queue expiry and group lag ask about the same batches repeatedly
+
+
+class Lookups:
+    """Answers from the catalogue and the views. It reads a body only for a time inside a merged batch."""
+
+    def __init__(self, reader: Reader, views: ViewSet, executor: Executor) -> None:
+        self._reader = reader
+        self._views = views
+        self._executor = executor
+        self._append_times: OrderedDict[Hashable, AppendTimes] = OrderedDict()  # least recently used first
+
+    async def offset_at_time(
+        self, place: Place, time_ms: int, *, or_earlier: bool = False
+    ) -> tuple[int, int]:
+        """Return the first retained offset that was appended at that time or later, and its append time.
+
+        Without one, return the end offset and 0. `or_earlier`: if the offset is in a merged batch that cannot
+        be read, return the start of that batch. Raises StorageError, Refusal.
+        """
+        views = self._views
+
+        def lookup(offset: int) -> tuple[int, int, Sequence[Located]]:
+            self._reader.check_topic(place)
+            start = max(offset, self._reader.stored_start(place))
+            if not (found := views.offset_at_time(*place.key, time_ms, start)):
+                return place.partition.next_offset, 0, ()
+            offset = max(start, found[0])
+            return offset, found[1], views.rows(*place.key, offset, 0, 1)
+
+        offset = 0
+        while True:
+            offset, found_ms, located = await self._reader.look_up(partial(lookup, offset))
+            if not located or (row := located[0][1]).encoding != ENCODING_MERGED:
+                return offset, found_ms
+            first_ms = first_append_time_ms(row)
+            if offset == row.base_offset and row.count == row.span and first_ms >= time_ms:
+                return offset, first_ms
+            try:
+                part = (await self._times_of(located[0])).first_at(offset, time_ms)
+            except StorageError:
+                if not or_earlier:
+                    raise
+                return offset, first_ms
+            if part is not None:
+                return max(offset, part[0]), part[1]
+            offset = row.next_offset  # its later parts have lost their records
+
+    async def append_time_ms(self, located: Located, offset: int, *, backwards: bool = False) -> int:
+        """Return the append time at an offset of a batch; only a bound if it is merged and cannot be read."""
+        row = located[1]
+        is_at_edge = offset >= row.next_offset - 1 if backwards else offset <= row.base_offset
+        if row.encoding == ENCODING_MERGED and not (is_at_edge and row.count == row.span):
+            with suppress(StorageError):
+                return (await self._times_of(located)).near(offset, backwards=backwards)
+        return row.append_time_ms if backwards else first_append_time_ms(row)
+
+    async def _times_of(self, located: Located) -> AppendTimes:
+        def load() -> AppendTimes:
+            return AppendTimes(*self._reader.read_batch(located))
+
+        holder, row = located
+        assert not isinstance(holder, int), "only archive files hold merged batches"
+        key, kept = (holder.name, row), self._append_times
+        kept[key] = times = kept.pop(key, None) or await asyncio.get_running_loop().run_in_executor(
+            self._executor, load
+        )
+        if len(kept) > _APPEND_TIMES_KEPT:
+            kept.popitem(last=False)
+        return times
+
+    async def measure(self, place: Place) -> service_pb2.PartitionMeasure:
+        """Measure the stored part of a partition here. Raises Damaged, NotHere, Refusal."""
+        await asyncio.sleep(0)  # callers measure many partitions in a row
+        measure, edges = await self._reader.look_up(partial(self._measure, place))
+        start, end = place.partition.start_offset, place.partition.next_offset
+        if edges:
+            measure.first_append_time_ms = await self.append_time_ms(edges[0], start)
+            measure.last_append_time_ms = await self.append_time_ms(edges[-1], end - 1, backwards=True)
+        return measure
+
+    async def size(self, place: Place) -> int:
+        """Return the retained bytes of a partition here, without opening a file. Raises Damaged, NotHere."""
+        await asyncio.sleep(0)
+        views = self._views
+        return await self._reader.look_up(lambda: views.sizes(*place.key, place.partition.start_offset)[0])
+
+    def _measure(self, place: Place) -> tuple[service_pb2.PartitionMeasure, list[Located]]:
+        """Return the sizes, the first batch, and the last one unless its last record was taken out."""
+        self._reader.check_topic(place)
+        measure = service_pb2.PartitionMeasure(partition=place.number)
+        views, offset, end = self._views, self._reader.stored_start(place), place.partition.next_offset
+        measure.bytes, measure.dead_bytes = views.sizes(*place.key, offset)
+        if offset >= end:
+            return measure, []
+        return measure, [*views.rows(*place.key, offset, 0, 1), *views.rows(*place.key, end - 1, 0, 1)]

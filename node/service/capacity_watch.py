@@ -1,0 +1,63 @@
+"""CapacityWatch: periodic upkeep of the state machine's bounded tables, on every node.
+
+It raises the alarm for nearly full tables, logs refusals, and encodes idle groups ahead of the next snapshot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+from quorumlog.node.machine.capacity import tables
+from quorumlog.node.machine.result import Refused
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.raft.base.alarms import Alarm
+
+logger = logging.getLogger(__name__)
+
+CHECK_S: Final = 0.5
+_LOG_S: Final = 60.0  # between two lines about one table
+_GROUPS_PER_TURN: Final = 16  # about 2 ms
+
+
+class CapacityWatch:
+    """Applied entries schedule the next check, so an idle node does no work."""
+
+    def __init__(self, raft_group: RaftGroup) -> None:
+        self._machine = raft_group.machine
+        self._consensus = raft_group.consensus
+        self._next: asyncio.Handle | None = None
+        self._is_stopped = False
+        self._logged_s: dict[str, float] = {}  # by table
+        self._machine.on_table_full = self._log_refusal
+        self._consensus.on_applied.append(self._schedule)
+
+    def stop(self) -> None:
+        """Cancel the pending check, and schedule no more."""
+        self._is_stopped = True
+        if self._next is not None:
+            self._next.cancel()
+
+    def _schedule(self) -> None:
+        if self._next is None and not self._is_stopped:
+            self._next = asyncio.get_running_loop().call_later(CHECK_S, self._check)
+
+    def _check(self) -> None:
+        self._next = None
+        if all(self._machine.groups.encode_idle() for _ in range(_GROUPS_PER_TURN)):
+            self._next = asyncio.get_running_loop().call_soon(self._check)
+            return
+        for table in tables(self._machine):
+            alarm = f"{Alarm.TABLE_NEARLY_FULL} {table.name}"
+            if table.is_nearly_full != (alarm in self._consensus.alarms):
+                problem = f"{table.used} of {table.limit} used" if table.is_nearly_full else ""
+                self._consensus.set_alarm(alarm, problem)
+
+    def _log_refusal(self, refused: Refused) -> None:
+        if not self._consensus.is_leader:  # a replay must not report old refusals
+            return
+        table, now_s = refused.full_table, asyncio.get_running_loop().time()
+        if table not in self._logged_s or now_s >= self._logged_s[table] + _LOG_S:
+            self._logged_s[table] = now_s
+            logger.warning("refused a request because table %s is full: %s", table, refused.message)

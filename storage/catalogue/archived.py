@@ -1,0 +1,129 @@
+"""ArchiveCatalogue: the extents of all partitions in archive files.
+
+An offset belongs to the first of a topic's files whose end for that partition exceeds it.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from quorumlog.storage.archive.archived_topic import ArchivedTopic
+from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extents
+from quorumlog.storage.errors import Damaged, NotHere, Unreadable
+from quorumlog.storage.loader import Loader
+from quorumlog.storage.sealed_view import SealedView
+from quorumlog.storage.view import NO_TIMESTAMP
+
+
+class FileSummary(NamedTuple):
+    """The directory of an archive file. The arrays are by partition."""
+
+    first_append_time_ms: int  # 0: the file has no records
+    last_append_time_ms: int
+    next_base: int
+    ends: array[int]
+    sizes: array[int]
+    largest_ms: array[int]
+
+
+class TopicFiles:
+    """One version of a topic's archive."""
+
+    def __init__(self, archived: ArchivedTopic, summaries: Mapping[int, FileSummary], loader: Loader) -> None:
+        self.archived = archived
+        self.summaries = summaries  # of the readable files, including those of the undo
+        self.holes = [file for file in archived.files if file not in summaries]
+        self.is_partial = not summaries.keys() >= set(archived.all_files)
+        self._loader = loader
+        self._partitions: dict[int, tuple[Extents, int]] = {}
+
+    def partition(self, number: int) -> tuple[Extents, int]:
+        """Return a partition's extents, and its bytes in all files, including the undo. Raises Cold."""
+        if number not in self._partitions:
+            build = partial(self._build, number)
+            is_small = len(self.summaries) <= STEP_FILES
+            self._partitions[number] = build() if is_small else self._loader.load((self, number), build)
+        return self._partitions[number]
+
+    def _build(self, number: int) -> tuple[Extents, int]:
+        extents, end = Extents(), 0
+        for file in self.archived.files:
+            summary = self.summaries.get(file)
+            if summary is not None and number < len(summary.ends) and summary.ends[number] > end:
+                end = summary.ends[number]
+                extents.append(file, end, summary.sizes[number], summary.largest_ms[number])
+        summaries = self.summaries.values()
+        return extents, sum(each.sizes[number] for each in summaries if number < len(each.sizes))
+
+
+class ArchiveCatalogue:
+    """Remembers each file's directory, and each topic's extents until its files change."""
+
+    def __init__(
+        self, open_view: Callable[[int], SealedView], is_usable: Callable[[int], bool], loader: Loader
+    ) -> None:
+        """`is_usable`: the file is on this node and not fenced. `open_view` fences a corrupt one."""
+        self._open_view = open_view
+        self._is_usable = is_usable
+        self._loader = loader
+        self._summaries: dict[int, FileSummary] = {}
+        self._topics: dict[int, TopicFiles] = {}
+        self._failures = 0  # part of a step's key: a file that was repaired since is read again
+
+    def topic(self, topic_id: int, archived: ArchivedTopic) -> TopicFiles:
+        """Return a topic's files. Raises Cold, Unreadable."""
+        known = self._topics.get(topic_id)
+        if known is None or known.archived is not archived:
+            files = archived.all_files
+            while step := self._next_step(files):
+                read = self._loader.load(("archive", step, self._failures), partial(self._read, step))
+                self._summaries.update({file: each for file, each in read.items() if self._is_usable(file)})
+                self._failures += not read
+            summaries = {file: self._summaries[file] for file in files if file in self._summaries}
+            known = self._topics[topic_id] = TopicFiles(archived, summaries, self._loader)
+        return known
+
+    def found(self, file: int) -> None:
+        """A file has arrived or was repaired: it may fill a hole."""
+        if file not in self._summaries:
+            self._keep(lambda each: not each.is_partial)
+
+    def forget(self, files: Sequence[int]) -> None:
+        """These files are being deleted."""
+        for file in files:
+            self._summaries.pop(file, None)
+        gone = set(files)
+        self._keep(lambda each: bool(each.summaries) and each.summaries.keys().isdisjoint(gone))
+
+    def _keep(self, is_kept: Callable[[TopicFiles], bool]) -> None:
+        self._topics = {topic_id: each for topic_id, each in self._topics.items() if is_kept(each)}
+
+    def _next_step(self, files: Sequence[int]) -> tuple[int, ...]:
+        unknown = (file for file in files if file not in self._summaries and self._is_usable(file))
+        return tuple(islice(unknown, STEP_FILES))
+
+    def _read(self, files: Sequence[int]) -> dict[int, FileSummary]:
+        summaries, count = {}, 0
+        for file in files:
+            try:
+                summaries[file] = summary = _summary_of(self._open_view(file))
+            except Unreadable:
+                raise
+            except (Damaged, NotHere):
+                continue
+            if (count := count + len(summary.ends)) >= STEP_EXTENTS:
+                break
+        return summaries
+
+
+def _summary_of(view: SealedView) -> FileSummary:
+    ends = array("Q", [end for _, end in view.partitions()])
+    sizes, largest = array("I", [0]) * len(ends), array("q", [NO_TIMESTAMP]) * len(ends)
+    for (_, partition), _, size, largest_ms in view.extents():
+        sizes[partition], largest[partition] = size, largest_ms
+    times = view.first_append_time_ms, view.last_append_time_ms
+    return FileSummary(*times, view.next_base, ends, sizes, largest)

@@ -1,0 +1,92 @@
+"""Extents: one partition's parts of a sequence of files, in offset order."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator
+from itertools import compress
+from typing import Final
+
+from quorumlog.storage.view import Span
+
+# One step of loading the catalogue reads at most this much, which takes about 2 ms of CPU.
+STEP_FILES: Final = 32
+STEP_EXTENTS: Final = 2_000
+
+
+class Extents:
+    """Parallel arrays with 32 bytes per extent. Ends ascend strictly."""
+
+    __slots__ = ("_largest_ms", "_totals", "ends", "files")
+
+    def __init__(self) -> None:
+        self.files = array("Q")  # the base of a segment, or the checksum of an archive file
+        self.ends = array("Q")  # the offset after the extent
+        self._largest_ms = array("q")  # no record has a larger timestamp
+        self._totals = array("q", [0])  # running body bytes: extent n has totals[n + 1] - totals[n]
+
+    def __len__(self) -> int:
+        return len(self.ends)
+
+    def append(self, file: int, end: int, size: int, largest_ms: int) -> None:
+        """Add the newest extent."""
+        self.files.append(file)
+        self.ends.append(end)
+        self._largest_ms.append(largest_ms)
+        self._totals.append(self._totals[-1] + size)
+
+    def prepend(self, file: int, end: int, size: int, largest_ms: int) -> None:
+        """Add the oldest extent."""
+        self.files.insert(0, file)
+        self.ends.insert(0, end)
+        self._largest_ms.insert(0, largest_ms)
+        self._totals.insert(0, self._totals[0] - size)
+
+    def drop(self, count: int) -> None:
+        """Remove the oldest extents."""
+        del self.files[:count], self.ends[:count], self._largest_ms[:count], self._totals[:count]
+
+    def file_at(self, offset: int) -> int | None:
+        """Return the first file that reaches beyond an offset."""
+        number = bisect_right(self.ends, offset)
+        return self.files[number] if number < len(self.files) else None
+
+    def size_from(self, offset: int) -> int:
+        """Return the bytes of the extents that reach beyond an offset."""
+        return self._totals[-1] - self._totals[bisect_right(self.ends, offset)]
+
+    def in_segments(self, first_base: int, end_base: int) -> tuple[int, int]:
+        """Return the bytes in a range of segments, and the first one that has any, or else `end_base`."""
+        first, end = bisect_left(self.files, first_base), bisect_left(self.files, end_base)
+        return self._totals[end] - self._totals[first], self.files[first] if first < end else end_base
+
+    def start_keeping(self, size: int) -> int:
+        """Return the last end that is followed by at least `size` bytes, or 0."""
+        count = bisect_right(self._totals, self._totals[-1] - size) - 1
+        return self.ends[count - 1] if count > 0 else 0
+
+    def skip_older(self, offset: int, time_ms: int, last_ms: Callable[[int], int]) -> int:
+        """Advance an offset past the files whose last append time, `last_ms(file)`, is before `time_ms`.
+
+        The times of archive files need not ascend, since other partitions count too. Bisection still ends
+        after a file that is too old, and this partition's earlier records are no newer than that.
+        """
+        first = bisect_right(self.ends, offset)
+        number = bisect_left(self.files, time_ms, first, key=last_ms)
+        return self.ends[number - 1] if number > first else offset
+
+    def spans(self, offset: int, timestamp_ms: int) -> Iterator[Span]:
+        """Yield the extents from an offset on that may have a record with at least this timestamp."""
+        first = bisect_right(self.ends, offset)
+        for number in compress(range(first, len(self)), map(timestamp_ms.__le__, self._largest_ms[first:])):
+            begin = self.ends[number - 1] if number > first else offset
+            yield Span(self._largest_ms[number], begin, self.ends[number])
+
+    def refine(self, span: Span, start: int) -> None:
+        """Store the largest timestamp of a scanned span, if it covers the retained part of an extent."""
+        number = bisect_left(self.ends, span.end)
+        if number < len(self) and self.ends[number] == span.end:
+            begin = max(start, self.ends[number - 1] if number else 0)
+            if span.first <= begin:
+                self._largest_ms[number] = span.largest_ms

@@ -1,0 +1,111 @@
+"""SegmentCatalogue: the extents of all partitions in sealed segments."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extents
+from quorumlog.storage.errors import Damaged, Unreadable
+from quorumlog.storage.loader import Loader
+from quorumlog.storage.sealed_view import SealedView
+from quorumlog.storage.view import PartitionKey
+
+_NONE = Extents()
+
+
+class SegmentTimes(NamedTuple):
+    """From the header of a view. The times are 0 if the segment has no records."""
+
+    first_append_time_ms: int
+    last_append_time_ms: int
+    next_base: int
+
+
+class _Summary(NamedTuple):
+    times: SegmentTimes
+    extents: list[tuple[PartitionKey, int, int, int]]
+
+
+class SegmentCatalogue:
+    """Covers a contiguous range of segments. It loads the newest first, since most readers are there."""
+
+    def __init__(self, open_view: Callable[[int], SealedView], loader: Loader) -> None:
+        self.times: dict[int, SegmentTimes] = {}  # by base
+        self.holes: dict[int, Damaged] = {}  # by base
+        self._open_view = open_view
+        self._loader = loader
+        self._extents = defaultdict[PartitionKey, Extents](Extents)
+        self._oldest = self._newest = 0  # bases; 0: nothing is loaded
+        self._version = 0  # part of a step's key: no result is used twice, or after a repair
+
+    def extents(self, key: PartitionKey) -> Extents:
+        """Return what is loaded of a partition."""
+        return self._extents.get(key) or _NONE
+
+    def load(self, bases: tuple[int, ...], sealed: int, is_enough: Callable[[], bool]) -> None:
+        """Load the first `sealed` segments: all new ones, then older ones as needed. Raises Cold, Damaged."""
+        while self._newest and (first := bisect_right(bases, self._newest)) < sealed:
+            self._step(bases[first : min(sealed, first + STEP_FILES)], Extents.append)
+        while (end := bisect_left(bases, self._oldest) if self._oldest else sealed) and not is_enough():
+            self._step(bases[max(0, end - STEP_FILES) : end][::-1], Extents.prepend)
+
+    def forget_before(self, base: int) -> None:
+        """Remove dropped segments."""
+        if base > self._newest:
+            self.clear()
+            return
+        self._oldest = max(self._oldest, base)
+        self.times = {each: times for each, times in self.times.items() if each >= base}
+        self.holes = {each: damage for each, damage in self.holes.items() if each >= base}
+        for key in [key for key, extents in self._extents.items() if extents.files[0] < base]:
+            extents = self._extents[key]
+            extents.drop(bisect_left(extents.files, base))
+            if not extents:
+                del self._extents[key]
+
+    def repaired(self, base: int) -> None:
+        """A view was replaced by an intact copy."""
+        self._version += 1
+        if base in self.holes:
+            self.clear()
+
+    def clear(self) -> None:
+        """Forget everything."""
+        self.times, self.holes = {}, {}
+        self._version += 1
+        self._extents.clear()
+        self._oldest = self._newest = 0
+
+    def _step(self, bases: tuple[int, ...], add: Callable[[Extents, int, int, int, int], None]) -> None:
+        summaries = self._loader.load(("segments", bases, self._version), partial(self._read, bases))
+        self._version += 1
+        for base, summary in zip(bases, summaries, strict=False):
+            self._oldest, self._newest = min(self._oldest or base, base), max(self._newest, base)
+            if isinstance(summary, Damaged):
+                self.holes[base] = summary
+                continue
+            self.times[base] = summary.times
+            for key, end, size, largest_ms in summary.extents:
+                add(self._extents[key], base, end, size, largest_ms)
+        summaries.clear()  # the lookup keeps its results, and may load thousands of segments
+
+    def _read(self, bases: Sequence[int]) -> list[_Summary | Damaged]:
+        summaries: list[_Summary | Damaged] = []
+        count = 0
+        for base in bases:
+            try:
+                view = self._open_view(base)
+                times = SegmentTimes(view.first_append_time_ms, view.last_append_time_ms, view.next_base)
+                summaries.append(_Summary(times, list(view.extents())))
+                count += view.partition_count
+            except Unreadable:
+                raise
+            except Damaged as damage:
+                summaries.append(damage)
+            if count >= STEP_EXTENTS:
+                break
+        return summaries

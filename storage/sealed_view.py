@@ -1,0 +1,319 @@
+"""SealedView: reads and verifies a view in a memory-mapped file."""
+
+from __future__ import annotations
+
+import mmap
+from array import array
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import NamedTuple, TypeVar
+
+from quorumlog.proto.checksum import Buffer, crc32c, masked
+from quorumlog.storage.errors import Damaged, UnknownVersion
+from quorumlog.storage.files import File, read_exactly
+from quorumlog.storage.format import (
+    SUM,
+    VERSION,
+    VIEW_DIRECTORY,
+    VIEW_HEADER,
+    VIEW_HEADER_BYTES,
+    VIEW_MAGIC,
+    VIEW_ROW,
+    VIEW_ROW_NUMBER,
+    VIEW_TIMESTAMP,
+    VIEW_WITH_HOLES,
+    VIEW_WITH_TIMESTAMPS,
+    VIEW_WITHOUT_STATE,
+)
+from quorumlog.storage.loader import Loader
+from quorumlog.storage.view import ANY_TIMESTAMP, BatchRow, PartitionKey, Span, Tables
+
+_BLOCK_ROWS = 128  # of a mapped file, that share a checksum in memory
+_BLOCK_BYTES = _BLOCK_ROWS * VIEW_ROW.size
+_INLINE_BYTES = 128 << 10  # a larger read is worth a change of threads, even from the page cache
+
+_Answer = TypeVar("_Answer")
+
+
+class _NotCached(Exception):
+    """A read would have to wait for the disk."""
+
+
+class _MappedTables(Tables):
+    """Tables in a file. The kernel may read a page again at any time, so each use checks its rows again.
+
+    Mapped bytes are first read by a system call: a page fault holds the GIL, so it would stall all threads.
+    """
+
+    __slots__ = ("_place", "_read", "_sums")
+
+    def __init__(
+        self, tables: Tables, sums: array[int], place: tuple[str, int], read: Callable[[int, int], object]
+    ) -> None:
+        """`sums`: of the blocks of rows. `place`: name of the file, and position in the view."""
+        super().__init__(tables.first_offset, tables.rows, tables.numbers)
+        self._place = place
+        self._sums = sums
+        self._read = read
+
+    def row(self, number: int) -> BatchRow:
+        self._read(self._place[1] + number * VIEW_ROW.size, VIEW_ROW.size)
+        return super().row(number)
+
+    def _number_at(self, offset: int) -> int:
+        if self.numbers is not None:
+            position = len(self.rows) + (offset - self.first_offset) * VIEW_ROW_NUMBER.size
+            self._read(self._place[1] + position, VIEW_ROW_NUMBER.size)
+        return super()._number_at(offset)
+
+    def _require_rows(self, first: int, last: int) -> None:
+        begin = max(first, 0) // _BLOCK_ROWS * _BLOCK_BYTES
+        end = min((last // _BLOCK_ROWS + 1) * _BLOCK_BYTES, len(self.rows))
+        if begin < end:
+            self._read(self._place[1] + begin, end - begin)
+
+    def _confirm(self, first: int, last: int) -> None:
+        for block in range(max(first, 0) // _BLOCK_ROWS, min(last // _BLOCK_ROWS + 1, len(self._sums))):
+            actual = crc32c(self.rows[block * _BLOCK_BYTES : (block + 1) * _BLOCK_BYTES])
+            _require(actual == self._sums[block], *self._place, "tables: changed since they were verified")
+
+
+class ViewHeader(NamedTuple):
+    """The header of a view's file."""
+
+    base: int
+    next_base: int
+    first_append_time_ms: int
+    last_append_time_ms: int
+    partitions: int
+    directory_crc: int
+    timestamps_crc: int
+    flags: int
+
+    @classmethod
+    def decode(cls, data: Buffer, size: int, name: str) -> ViewHeader:
+        """Read the first bytes of a file of that name and size. Raises Damaged or UnknownVersion."""
+        found = min(size, len(data))
+        _require(found >= VIEW_HEADER_BYTES, name, 0, f"size: at least {VIEW_HEADER_BYTES}, got {found}")
+        magic, version, flags, _, base, next_base, first, last, stated, count, crc, times_crc = (
+            VIEW_HEADER.unpack_from(data)
+        )
+        _require(magic == VIEW_MAGIC, name, 0, f"magic: expected {VIEW_MAGIC!r}, got {magic!r}")
+        (header_sum,) = SUM.unpack_from(data, VIEW_HEADER.size)
+        actual = masked(crc32c(data[: VIEW_HEADER.size]))
+        _require(header_sum == actual, name, 0, f"header crc: {header_sum:#010x} stated, got {actual:#010x}")
+        if version != VERSION:
+            raise UnknownVersion(f"{name}: version: expected {VERSION}, got {version}")
+        _require(stated == size, name, 0, f"size: {stated} stated, got {size}")
+        return cls(base, next_base, first, last, count, crc, times_crc, flags)
+
+    @property
+    def directory_bytes(self) -> int:
+        """The size of the directory and of the timestamps after it."""
+        timestamp_bytes = VIEW_TIMESTAMP.size if self.flags & VIEW_WITH_TIMESTAMPS else 0
+        return self.partitions * (VIEW_DIRECTORY.size + timestamp_bytes)
+
+    def split_directory(self, data: bytes, name: str) -> tuple[bytes, bytes]:
+        """Check those bytes, and return the directory and the timestamps. Raises Damaged."""
+        size = self.partitions * VIEW_DIRECTORY.size
+        parts = data[:size], data[size:]
+        for crc, actual in zip((self.directory_crc, self.timestamps_crc), map(crc32c, parts), strict=True):
+            reason = f"directory crc: {crc:#010x} stated, got {actual:#010x}"
+            _require(crc == actual, name, VIEW_HEADER_BYTES, reason)
+        return parts
+
+
+def _require(holds: bool, name: str, position: int, reason: str) -> None:
+    if not holds:
+        raise Damaged(name, position, None, reason)
+
+
+class SealedView:
+    """The view of a sealed segment, mapped from its file. Checksums are verified before any content is used.
+
+    The header and the directory are verified when it is opened, and kept in memory: retention decides by them
+    what all nodes drop. A partition's tables are verified when they are first read, and rows at each use.
+    """
+
+    def __init__(
+        self,
+        data: memoryview,
+        name: str,
+        report: Callable[[Damaged], None] | None = None,
+        mapped_from: tuple[File, int] | None = None,
+    ) -> None:
+        """Read the file's bytes; `name` is its name. Raises Damaged or UnknownVersion.
+
+        `report` gets damage that is found later. `mapped_from`: the file and position of `data`.
+        """
+        self.loader: Loader | None = None  # if set, lookups may raise Cold, and belong to its thread
+        self._report = report
+        self._data = data.toreadonly()
+        self._name = name
+        self._mapped_from = mapped_from
+        self._tables: dict[int, tuple[Tables, array[int]]] = {}  # verified, by position in the directory
+        if mapped_from is not None and isinstance(data.obj, mmap.mmap):
+            data.obj.madvise(mmap.MADV_RANDOM)  # even a cached page may start a readahead otherwise
+        self._read_header()
+
+    def _read_header(self) -> None:
+        size = len(self._data)
+        header = ViewHeader.decode(self._read(0, min(size, VIEW_HEADER_BYTES)), size, self._name)
+        end = VIEW_HEADER_BYTES + header.directory_bytes
+        _require(end <= size, self._name, VIEW_HEADER_BYTES, f"directory: ends at {end} of {size}")
+        data = self._read(VIEW_HEADER_BYTES, header.directory_bytes)
+        self._directory, timestamps = header.split_directory(data, self._name)
+        self._largest_ms = memoryview(timestamps).cast("q")
+        self.base = header.base
+        self.next_base = header.next_base
+        self.first_append_time_ms = header.first_append_time_ms
+        self.last_append_time_ms = header.last_append_time_ms
+        self.partition_count = header.partitions
+        self.is_before_state = not header.flags & VIEW_WITHOUT_STATE
+        self._has_holes = bool(header.flags & VIEW_WITH_HOLES)
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the file."""
+        return len(self._data)
+
+    def partitions(self) -> Iterator[tuple[PartitionKey, int]]:
+        """Yield each partition that existed with its next offset, ascending."""
+        for slot in range(self.partition_count):
+            topic_id, partition, _, _, next_offset, _, _, _ = self._entry(slot)
+            yield (topic_id, partition), next_offset
+
+    def ends(self) -> Iterator[tuple[PartitionKey, int, int]]:
+        """Yield each partition with records here, the offset after them, and their size. Raises Damaged."""
+        return (each[:3] for each in self.extents())
+
+    def extents(self) -> Iterator[tuple[PartitionKey, int, int, int]]:
+        """As `ends`, with an upper bound of the timestamps in the partition's rows."""
+        for slot, entry in enumerate(VIEW_DIRECTORY.iter_unpack(self._directory)):
+            if entry[2]:
+                largest_ms = self._largest_ms[slot] if self._largest_ms else ANY_TIMESTAMP
+                yield entry[:2], entry[4], entry[7] or self._ask(slot, Tables.body_bytes), largest_ms
+
+    def first_offset(self, topic_id: int, partition: int) -> int | None:
+        """Return where the partition's part in this segment begins; None if it did not exist."""
+        slot = self._find(topic_id, partition)
+        return None if slot is None else self._entry(slot)[3]
+
+    def next_offset(self, topic_id: int, partition: int) -> int | None:
+        """Return the offset after the partition's last record here; None if it did not exist."""
+        slot = self._find(topic_id, partition)
+        return None if slot is None else self._entry(slot)[4]
+
+    def rows(
+        self, topic_id: int, partition: int, offset: int, max_bytes: int, max_rows: int
+    ) -> list[BatchRow]:
+        """Return the batches from the one that holds `offset` on; none if it is not in this view.
+
+        `max_bytes` limits the bodies together, but at least one batch is returned. Raises Damaged.
+        """
+        slot = self._find(topic_id, partition)
+        if slot is None:
+            return []
+        entry = self._entry(slot)
+        if not entry[3] <= offset < entry[4]:
+            return []
+        return self._ask(slot, self._select, offset, max_bytes, max_rows, entry[5])
+
+    def _select(
+        self, tables: Tables, offset: int, max_bytes: int, max_rows: int, position: int
+    ) -> list[BatchRow]:
+        found = tables.select(offset, max_bytes, max_rows)
+        if not self._has_holes and not (found and found[0].base_offset <= offset < found[0].next_offset):
+            raise Damaged(self._name, position, None, f"tables: no row for offset {offset}")
+        return found
+
+    def spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
+        """See Tables.spans. The offset must be in this view. Raises Damaged."""
+        slot = self._find(topic_id, partition)
+        return [] if slot is None else self._ask(slot, Tables.spans, offset)
+
+    def row_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> BatchRow | None:
+        """Return the first batch appended at that time or later. Raises Damaged."""
+        slot = self._find(topic_id, partition)
+        return None if slot is None else self._ask(slot, Tables.at_time, append_time_ms)
+
+    def body_bytes(self, topic_id: int, partition: int) -> int:
+        """Return the size of the partition's bodies in this segment. Raises Damaged."""
+        slot = self._find(topic_id, partition)
+        if slot is None:
+            return 0
+        return self._entry(slot)[7] or self._ask(slot, Tables.body_bytes)
+
+    def _entry(self, slot: int) -> tuple[int, int, int, int, int, int, int, int]:
+        """Topic id, partition, rows, first and next offset, position and crc of the tables, body bytes."""
+        return VIEW_DIRECTORY.unpack_from(self._directory, slot * VIEW_DIRECTORY.size)
+
+    def _find(self, topic_id: int, partition: int) -> int | None:
+        low, high = 0, self.partition_count
+        while low < high:
+            middle = (low + high) // 2
+            if self._entry(middle)[:2] < (topic_id, partition):
+                low = middle + 1
+            else:
+                high = middle
+        return low if low < self.partition_count and self._entry(low)[:2] == (topic_id, partition) else None
+
+    def _ask(self, slot: int, question: Callable[..., _Answer], *arguments: int) -> _Answer:
+        """Query a partition's tables: at once if they are in the page cache, else through the loader."""
+        answer = partial(self._answer, slot, question, arguments)
+        if self.loader is None:
+            return answer(self._read)
+        try:
+            return answer(self._read_cached)
+        except _NotCached:
+            key = self._name, slot, question.__name__, arguments
+            return self.loader.load(key, partial(answer, self._read))
+
+    def _answer(
+        self,
+        slot: int,
+        question: Callable[..., _Answer],
+        arguments: Sequence[int],
+        read: Callable[[int, int], bytes],
+    ) -> _Answer:
+        try:
+            if slot not in self._tables:
+                self._tables[slot] = self._verified_tables(slot, read)
+            place = self._name, self._entry(slot)[5]
+            return question(_MappedTables(*self._tables[slot], place, read), *arguments)
+        except Damaged as damage:
+            if self._report is not None:
+                self._report(damage)
+            raise
+
+    def _read(self, position: int, size: int) -> bytes:
+        if self._mapped_from is None:
+            return bytes(self._data[position : position + size])
+        file, start = self._mapped_from
+        return read_exactly(file, self._name, start + position, size)
+
+    def _read_cached(self, position: int, size: int) -> bytes:
+        if self._mapped_from is None:
+            return self._read(position, size)
+        file, start = self._mapped_from
+        data = file.pread_cached(size, start + position) if size <= _INLINE_BYTES else None
+        if data is None:
+            raise _NotCached
+        return data
+
+    def _verified_tables(self, slot: int, read: Callable[[int, int], bytes]) -> tuple[Tables, array[int]]:
+        _, _, count, first_offset, next_offset, position, crc, _ = self._entry(slot)
+        rows_end = position + count * VIEW_ROW.size
+        end = rows_end
+        if not self._has_holes:
+            end += (next_offset - first_offset) * VIEW_ROW_NUMBER.size
+        size = len(self._data)
+        fits = position <= rows_end <= end <= size
+        _require(fits, self._name, position, f"tables: {position} to {rows_end} to {end} of {size}")
+        rows, numbers = self._data[position:rows_end], self._data[rows_end:end]
+        copied = memoryview(read(position, end - position))
+        actual = crc32c(copied)
+        _require(crc == actual, self._name, position, f"tables crc: {crc:#010x} stated, got {actual:#010x}")
+        tables = Tables(first_offset, rows, None if self._has_holes else numbers.cast("I"))
+        copied, starts = copied[: len(rows)], range(0, len(rows), _BLOCK_BYTES)
+        return tables, array("I", [crc32c(copied[start : start + _BLOCK_BYTES]) for start in starts])

@@ -1,0 +1,1 @@
+"""Every request and background duty against a node with a long history."""
