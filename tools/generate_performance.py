@@ -1,8 +1,6 @@
 """Fills the tables of docs/performance.md from bench/results/latest.json, or checks them with `--check`.
 
-A row that begins with the name of a case keeps its description. The other cells are generated. A case that
-has not been measured yet has its row in a comment, `<!-- | `case` | description | -->`, after its table. The
-row moves to the end of that table when there is a result.
+A row that begins with the name of a case keeps its description. The other cells are generated.
 """
 
 from __future__ import annotations
@@ -10,7 +8,6 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import Container
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +16,6 @@ PAGE = ROOT / "docs" / "performance.md"
 RESULTS = ROOT / "bench" / "results" / "latest.json"
 
 _ROW = re.compile(r"^\| `(?P<case>[a-z0-9-]+)` \| (?P<work>[^|]+) \|.*$", re.MULTILINE)
-_WAITING = re.compile(r"<!-- (?P<row>\| `(?P<case>[a-z0-9-]+)` \| [^|]+ \|) -->\n")
 _PEERS = {"nats": "NATS", "nats-memory": "NATS without fsync", "1 files": "1 file"}
 # Bulk writes are not comparable with the one call per record that NATS gets in these cases.
 _BULK = ("produce-pipelined-", "growth-nodes-")
@@ -41,25 +37,14 @@ def row(result: dict[str, Any], work: str) -> str:
     return f"| `{result['case']}` | {work} | {ours} | {'; '.join(peers)} | {len(result['values'])} |"
 
 
-def with_measured_rows(page: str, measured: Container[str]) -> str:
-    """Return the page with the commented rows of measured cases at the end of the table before them."""
-    for match in list(_WAITING.finditer(page)):
-        if match["case"] in measured:
-            head, _, tail = page.partition(match[0])
-            end = head.index("\n", head.rindex("\n| ") + 1) + 1
-            page = f"{head[:end]}{match['row']}\n{head[end:]}{tail}"
-    return re.sub(r"\|\n\n\n", "|\n\n", page)
-
-
 def main() -> int:
     """Write or check the page; return the exit code."""
     results = {each["case"]: each for each in json.loads(RESULTS.read_text())["cases"]}
     before = PAGE.read_text()
-    page = with_measured_rows(before, results)
-    if differing := results.keys() ^ {match["case"] for match in _ROW.finditer(page)}:
+    if differing := results.keys() ^ {match["case"] for match in _ROW.finditer(before)}:
         print(f"{PAGE.name}: expected a result and a row for {', '.join(sorted(differing))}", file=sys.stderr)
         return 1
-    after = _ROW.sub(lambda match: row(results[match["case"]], match["work"]), page)
+    after = _ROW.sub(lambda match: row(results[match["case"]], match["work"]), before)
     if "--check" not in sys.argv[1:]:
         PAGE.write_text(after)
     elif after != before:

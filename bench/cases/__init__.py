@@ -6,6 +6,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from bench.cases import (
+    aged_backup,
+    aged_batches,
+    aged_compaction,
+    aged_groups,
+    aged_lookups,
+    aged_tables,
     backups,
     bystanders,
     calls,
@@ -96,6 +102,8 @@ CASES = (
     Case(("idle-queues",), idle_objects.queues),
     Case(("idle-groups",), idle_objects.groups),
     Case(("random-reads-1e5", "random-reads-1e7"), random_reads.random_reads, timeout_s=180),
+    Case(("aged-backup",), aged_backup.one_record, timeout_s=300),
+    Case(("aged-compaction",), aged_compaction.one_partition),
     Case(("compact-1e6",), compaction.million_keys),
     Case(("compact-1e7",), compaction.ten_million_keys, timeout_s=600),
     Case(("compact-1e8",), size.hundred_million_keys, timeout_s=7200, only_by_name=True),
@@ -103,7 +111,15 @@ CASES = (
         ("produce-while-compacting", "produce-while-compacting-pipelined"), beside_load.writes, timeout_s=600
     ),
     Case(("read-archived", "read-archived-thinned", "read-archived-cold"), reading.consumed, timeout_s=180),
+    Case(
+        ("aged-singles-disk", "aged-singles-replay", "aged-singles-batches"),
+        aged_batches.single_records,
+        timeout_s=400,
+    ),
+    Case(aged_groups.NAMES, aged_groups.stalls, timeout_s=900),
+    Case(("aged-table-put",), aged_tables.puts, timeout_s=300),
     Case(("disk-after-compaction",), size.left, timeout_s=400),
+    Case(aged_lookups.NAMES, aged_lookups.lookups, timeout_s=900),
     Case(("restart-many-files",), many_files.starts, timeout_s=300),
     Case(("planner-files", "planner-segments"), many_files.cleaned, timeout_s=600),
     Case(
