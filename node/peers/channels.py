@@ -31,6 +31,7 @@ _OPTIONS = (
     # Peers are reached directly: a proxy variable in the environment is meant for other traffic.
     ("grpc.enable_http_proxy", 0),
     ("grpc.keepalive_time_ms", 1_000),
+    ("grpc.keepalive_permit_without_calls", 1),  # a connection can also break while it is idle
     ("grpc.keepalive_timeout_ms", 2_000),  # a busy machine is late at times
     ("grpc.http2.ping_timeout_ms", 2_000),  # newer versions of gRPC go by this one: a minute by default
     ("grpc.http2.max_pings_without_data", 0),

@@ -17,6 +17,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.session import RAFT_GROUP
 from quorumlog.node.service.cluster import sorted_members
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.raft.base.status import PeerState, Role
 
@@ -168,10 +169,16 @@ class Statuses:
     async def _status_at(
         self, address: str, request: service_pb2.StatusRequest, timeout_s: float
     ) -> service_pb2.StatusResponse:
+        """Request a node's status. Retry once: a broken idle connection fails the first call that uses it."""
         method: UnaryCallable = self._channels.to(address).unary_unary(Method.STATUS)
-        return service_pb2.StatusResponse.FromString(
-            await method(request.SerializeToString(), timeout=timeout_s)
-        )
+        raw, deadline = request.SerializeToString(), Deadline.after(timeout_s)
+        try:
+            response = await method(raw, timeout=timeout_s)
+        except grpc.aio.AioRpcError as error:
+            if error.code() is not grpc.StatusCode.UNAVAILABLE or deadline.is_over:
+                raise
+            response = await method(raw, timeout=deadline.left_s)
+        return service_pb2.StatusResponse.FromString(response)
 
     async def _ask(self, peer: PeerState, timeout_s: float) -> tuple[service_pb2.NodeStatus, int]:
         """Return a peer's status and the feature level that it has applied."""

@@ -41,7 +41,14 @@ def nodes(project: ComposeCluster, request: pytest.FixtureRequest) -> ComposeClu
     request.node.stash[SHOWN_ON_FAILURE] = [project]
     project.wait_until_healthy(NODES)
     project.wait_for_leader()
+    for address in project.addresses.values():  # a new IP address breaks a node's connections for seconds
+        eventually(partial(reaches_all, address), f"the node at {address} reaches the others")
     return project
+
+
+def reaches_all(address: str) -> bool:
+    with Client(address) as client:
+        return all(node.reachable for node in client.status().nodes)
 
 
 def test_up_ends_with_healthy_nodes_and_down_leaves_nothing(
