@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -22,13 +23,15 @@ def test_mypy_sees_what_serializers_make_of_consumers_and_producers(tmp_path: Pa
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.integration
 def test_pyright_sees_the_same(tmp_path: Path) -> None:
-    pyright = shutil.which("basedpyright", path=Path(sys.executable).parent)  # pyright, with its Node.js
+    pyright = shutil.which("pyright", path=Path(sys.executable).parent)
     if pyright is None:
-        pytest.skip("basedpyright is not installed: it takes 280 MB")
+        pytest.skip("pyright is not installed")
     settings = {"include": [str(PROGRAM)], "extraPaths": [str(ROOT)], "typeCheckingMode": "standard"}
     (tmp_path / "pyrightconfig.json").write_text(json.dumps(settings))
     command = [pyright, "--project", str(tmp_path), "--pythonpath", sys.executable]
-    done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, check=False)
+    environment = {**os.environ, "PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}  # skips its check for a newer version
+    done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, env=environment, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "0 errors, 0 warnings" in done.stdout
