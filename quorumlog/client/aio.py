@@ -28,6 +28,7 @@ from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.options import After, Consistency, ConsumerOptions, End
 from quorumlog.client.consumer.starts import Start
+from quorumlog.client.grpc.link import GrpcLink
 from quorumlog.client.producer import exit_flush
 from quorumlog.client.producer.core import ProducerOptions
 from quorumlog.client.producer.deliveries import OnDelivery
@@ -76,6 +77,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         tls: Tls | None = None,
         require_leader: bool = True,
         cluster: str | None = None,
+        fast_wire: bool = True,
         config: Mapping[str, Any] | None = None,
     ) -> None:
         """Create a client. It connects when its `with` block is entered, or in connect().
@@ -90,6 +92,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `tls`: the certificates or credentials; None uses plaintext.
         `require_leader`: if False, connect() accepts a node that knows no leader and can only serve reads.
         `cluster`: the expected cluster name; None accepts that of the first node that responds.
+        `fast_wire`: if False, use only gRPC, even with nodes that offer the fast wire.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises UnknownOption, which suggests the closest valid name.
         """
@@ -103,9 +106,11 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             tls,
             require_leader,
             cluster,
+            fast_wire,
         )
         given = with_given(options, config or {}, CLIENT_NAMES)
-        self._connection = Connection(given, WireLink(given.client_id, given.tls))
+        link = WireLink if given.fast_wire else GrpcLink
+        self._connection = Connection(given, link(given.client_id, given.tls))
         forking.keep_in_children(self._connection)
 
     @cached_property  # an embedded log makes its connection itself

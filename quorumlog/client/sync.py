@@ -1084,6 +1084,7 @@ class Client(Surface):
         tls: Tls | None = None,
         require_leader: bool = True,
         cluster: str | None = None,
+        fast_wire: bool = True,
         config: Mapping[str, Any] | None = None,
     ) -> None:
         """Create a client. It connects when its `with` block is entered, or in connect().
@@ -1098,6 +1099,7 @@ class Client(Surface):
         `tls`: the certificates or credentials; None uses plaintext.
         `require_leader`: if False, connect() accepts a node that knows no leader and can only serve reads.
         `cluster`: the expected cluster name; None accepts that of the first node that responds.
+        `fast_wire`: if False, use only gRPC, even with nodes that offer the fast wire.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises UnknownOption, which suggests the closest valid name.
         """
@@ -1111,6 +1113,7 @@ class Client(Surface):
             tls=tls,
             require_leader=require_leader,
             cluster=cluster,
+            fast_wire=fast_wire,
             config=config,
         )
         self._thread = LoopThread.shared()
