@@ -1,13 +1,143 @@
-"""What the listeners with sockets of their own share: the fast wire and Kafka."""
+"""TcpListener: the connection handling that the fast wire and the Kafka listener share."""
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import socket
-from typing import Final
+import ssl
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 
-STRANGERS_MAX: Final = 128  # connections of a listener without a certificate that have not signed in yet
+from quorumlog.node.config.node_config import Config
+from quorumlog.node.config.parse import Address
+from quorumlog.node.security.access import Access, Certified
+from quorumlog.node.security.grants import Grants
+from quorumlog.node.security.logins import Logins
+from quorumlog.raft.network.acceptor import Acceptor
+
+if TYPE_CHECKING:
+    from quorumlog.node.security.certified import Identifier
+    from quorumlog.node.security.tls import Certificates
+
+logger = logging.getLogger(__name__)
+
+UNAUTHENTICATED_MAX: Final = 128  # connections per listener with neither a certificate nor a login yet
+_WARN_S: Final = 60.0
 # A client whose machine has vanished is noticed after that time without an answer to the kernel's questions.
 _SILENT_S: Final = 30
+
+
+class Connection(Protocol):
+    """A client connection, as its listener sees it."""
+
+    peer: str
+    is_stranger: bool
+
+    def abort(self) -> None:
+        """Close the connection immediately."""
+
+
+_C = TypeVar("_C", bound=Connection)
+
+
+class TcpListener(Generic[_C]):
+    """Accepts connections, identifies callers, and limits connections and concurrent calls."""
+
+    def __init__(
+        self, section: str, config: Config, grants: Grants, certificates: Certificates | None
+    ) -> None:
+        """`section` is the listener's section of the configuration, for messages."""
+        self.logins: Logins | None = None  # None: password authentication is off
+        self._section = section
+        self._limits = config.limits
+        self._grants = grants
+        self._identifier: Identifier | None = None
+        self._tls: Callable[[], ssl.SSLContext] | None = None
+        if certificates is not None:
+            from quorumlog.node.security.certified import Identifier  # only nodes with TLS need it
+
+            self._identifier = Identifier(config.cluster)
+            self._tls = certificates.accepting if config.login is None else certificates.serving
+        self._acceptors: list[Acceptor] = []
+        self._connections: dict[_C, None] = {}
+        self._unauthenticated: dict[_C, None] = {}  # oldest first
+        self._calls_in_flight = 0
+        self._loop = asyncio.get_running_loop()
+        self._is_open = False
+        self._warned_s = -_WARN_S
+
+    async def serve(self) -> None:
+        """Begin to accept requests."""
+        self._is_open = True
+
+    def drain(self) -> None:
+        """Do nothing: clients learn of the new leader from the responses."""
+
+    def cut(self, peer: str) -> bool:
+        """Close a peer's connection; return False if it has none here. Thread-safe."""
+        found = [each for each in list(self._connections) if each.peer == peer]
+        for connection in found:
+            self._loop.call_soon_threadsafe(connection.abort)
+        return bool(found)
+
+    def enter(self, connection: _C) -> bool:
+        """Register a new connection; return False if it must be closed."""
+        if len(self._connections) >= self._limits.connections:
+            self._warn(f"limits.connections ({self._limits.connections}) is reached")
+            return False
+        self._connections[connection] = None
+        if connection.is_stranger:
+            self._unauthenticated[connection] = None
+            if len(self._unauthenticated) > UNAUTHENTICATED_MAX:
+                self._drop(next(iter(self._unauthenticated)))
+        return True
+
+    def leave(self, connection: _C) -> None:
+        """Unregister a closed connection."""
+        self._connections.pop(connection, None)
+        self._unauthenticated.pop(connection, None)
+
+    def signed_in(self, connection: _C) -> None:
+        """Record that a connection has authenticated."""
+        self._unauthenticated.pop(connection, None)
+
+    def end_call(self) -> None:
+        """Release a call's slot."""
+        self._calls_in_flight -= 1
+
+    @property
+    def _has_free_slot(self) -> bool:
+        return self._calls_in_flight < self._limits.concurrent_calls
+
+    def _access(self, method: str, proof: Certified | bytes | None, peer: str) -> Access | None:
+        """Identify a caller by its login or certificate; return None if TLS is off. Raises Refusal."""
+        if self._identifier is None:
+            return None
+        certified = proof if isinstance(proof, Certified) else self._identifier.certified(proof or b"", peer)
+        return Access(method, certified, peer, self._grants, None)
+
+    async def _listen(self, address: Address, connect: Callable[[], asyncio.Protocol]) -> str:
+        """Bind a port and return its address. Raises OSError."""
+        self._acceptors.append(acceptor := Acceptor(connect, self._tls))
+        try:
+            return await acceptor.start(address.host, address.port)
+        except OSError as error:
+            raise OSError(f"{self._section}.listen: {address} cannot be bound: {error}") from error
+
+    async def _stop_listening(self) -> None:
+        self._is_open = False
+        for acceptor in self._acceptors:
+            await acceptor.stop()
+
+    def _drop(self, connection: _C) -> None:
+        self.leave(connection)
+        connection.abort()
+
+    def _warn(self, reason: str) -> None:
+        if self._loop.time() >= self._warned_s + _WARN_S:
+            self._warned_s = self._loop.time()
+            logger.warning("closed a connection to %s.listen: %s", self._section, reason)
 
 
 def peer_name(address: object) -> str:

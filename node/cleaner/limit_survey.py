@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from functools import partial
 from typing import TypeAlias
@@ -12,6 +11,7 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.storage.errors import StorageError
 
 # Offset and append time of each partition's first unexpired record, by everything that this depends on.
@@ -51,7 +51,7 @@ class LimitSurvey:
         views, size, offsets = self._machine.views, facts.settings.retention_bytes, []
         for number, (start, end) in enumerate(zip(facts.starts, facts.ends, strict=True)):
             if start < end:
-                await asyncio.sleep(0)
+                await yield_now()
                 lookup = partial(views.start_keeping, facts.topic_id, number, start, size)
                 start = await self._reader.look_up(lookup)
             offsets.append(min(start, end))
@@ -66,7 +66,7 @@ class LimitSurvey:
         for number, (start, end) in enumerate(zip(facts.starts, facts.ends, strict=True)):
             offset, time_ms = unexpired.get(number, (start, 0))
             if start < end and time_ms < since_ms:
-                await asyncio.sleep(0)
+                await yield_now()
                 unexpired[number] = await self._lookups.offset_at_time(
                     Place(topic, number), since_ms, or_earlier=True
                 )

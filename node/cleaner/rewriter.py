@@ -23,6 +23,7 @@ from quorumlog.node.machine.feature_level import MERGE_LEVEL, TIMESTAMPS_LEVEL
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import delays, entry_pb2
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
@@ -96,7 +97,7 @@ class Rewriter:
         orders: list[list[CondenseOrder]] = []
         for rewrite in rewrites:
             orders.append([order async for order in self._orders(rewrite, keep_free_bytes)])
-            await asyncio.sleep(0)
+            await yield_now()
         flat = [order for each in orders for order in each]
         outcomes = iter(await condensing.condense(self._log, flat, self._bytes_per_s) if flat else ())
         failures: dict[int, str] = {}

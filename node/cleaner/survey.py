@@ -6,7 +6,6 @@ that carry out a plan are refused if an archive has changed since.
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -23,6 +22,7 @@ from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.yield_budget import YieldBudget, yield_now
 from quorumlog.storage.archive.archive import Differences, archive_file
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.catalogue.archived import FileSummary, TopicFiles
@@ -37,7 +37,7 @@ FRONT_RUNS: Final = 100_000
 # How much of `Facts.usage` one look renews: a segment takes 0.1 ms of the event loop, a run 2 us.
 USAGE_SEGMENTS: Final = 32
 USAGE_RUNS: Final = 5_000
-_TURN: Final = 50  # topics or files, between two turns of the event loop
+_ITEM_US: Final = 40  # to examine a topic or a file
 
 
 class Survey:
@@ -50,6 +50,7 @@ class Survey:
         self._log = raft_group.log
         self._look_up = raft_group.reader.look_up
         self._limits = LimitSurvey(raft_group)
+        self._files_budget = YieldBudget()
         self._overhead = Overhead(raft_group)
         self._rewinds = tuple(self._machine.clock_changes.rewinds)  # that the remembered times follow
         self._segments: dict[int, Segment] = {}  # the last front, by base
@@ -196,11 +197,12 @@ class Survey:
         machine = self._machine
         wanted = in_front | machine.archives.topics.keys() | machine.redactions.topics.keys()
         found: dict[int, TopicFacts] = {}
+        budget = YieldBudget()
+        await yield_now()
         for topic in [
             each for each in machine.topics if each.topic_id in wanted or each.settings != UNLIMITED
         ]:
-            if len(found) % _TURN == 0:
-                await asyncio.sleep(0)
+            await budget.spend(_ITEM_US)
             facts = await self._look_up(partial(self._topic, topic))
             if machine.topics.with_id(topic.topic_id) is not None:
                 found[topic.topic_id] = facts
@@ -265,8 +267,7 @@ class Survey:
                         replaces,
                     )
                     self._origins[sum_] = topic_id, archived.redacted_through
-                    if len(self._files) % _TURN == 0:
-                        await asyncio.sleep(0)
+                    await self._files_budget.spend(_ITEM_US)
 
     async def _add_backlogs(self, facts: Facts) -> None:
         """Count what compacted topics have in the log."""
@@ -276,7 +277,7 @@ class Survey:
             if backlog is None or key != _depends_on(topic) or backlog.next_base < facts.log_start:
                 backlog = Backlog(max(topic.archived.next_base, facts.log_start))
             if backlog.next_base < facts.active_base:
-                await asyncio.sleep(0)
+                await yield_now()
                 backlog = await self._look_up(partial(self._extended, backlog, topic, facts.now_ms))
             topic.backlog = backlog
             self._backlogs[topic.topic_id] = _depends_on(topic), backlog

@@ -32,6 +32,7 @@ from quorumlog.node.http.connection import CERTIFICATE
 from quorumlog.node.http.viewers import Viewers
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.refusal_table import refused_for
+from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.reason import Reason
 
 _STATUS_CODES: Final = {
@@ -72,9 +73,12 @@ _TYPES: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript"
 class HttpApp:
     """Identifies the viewer, calls the handler, and turns refusals into HTTP's statuses."""
 
-    def __init__(self, endpoint: Endpoint, viewers: Viewers, handlers: Mapping[str, Handler]) -> None:
+    def __init__(
+        self, endpoint: Endpoint, runner: CallRunner, viewers: Viewers, handlers: Mapping[str, Handler]
+    ) -> None:
         """`handlers`: by path."""
         self._endpoint = endpoint
+        self._runner = runner
         self._viewers = viewers
         self.asgi = Starlette(routes=[self._route(path, handler) for path, handler in handlers.items()])
 
@@ -95,6 +99,7 @@ class HttpApp:
             return PlainTextResponse("this node is not known under that name\n", 421)
         peer = f"{request.client.host}:{request.client.port}" if request.client is not None else "?"
         try:
+            self._runner.admit(while_stopping=True)
             viewer = self._viewers.of(method, getattr(request.state, CERTIFICATE, None), peer)
             return await handler(request, viewer)
         except Exception as error:  # noqa: BLE001 - the boundary: errors.py knows each, or logs it

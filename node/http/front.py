@@ -61,7 +61,9 @@ class HttpFront:
             **GroupViews(raft_group, services, self._history).handlers,
             **HistoryViews(self._history).handlers,
         }
-        app = HttpApp(self._endpoint, Viewers(config.cluster, grants, tls=self._tls), self._handlers)
+        app = HttpApp(
+            self._endpoint, services.runner, Viewers(config.cluster, grants, tls=self._tls), self._handlers
+        )
         tls = certificates.serving if certificates is not None else None
         self._server = HttpServer(self._endpoint.listen, app.asgi, tls)
 

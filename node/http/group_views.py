@@ -16,11 +16,11 @@ from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.call import HttpCall
 from quorumlog.node.http.history.history import History, lags_of
-from quorumlog.node.http.pace import paced
 from quorumlog.node.http.viewers import UNKNOWN
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2, service_pb2

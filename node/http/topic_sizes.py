@@ -11,11 +11,11 @@ import time
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from quorumlog.node.http.pace import paced
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.storage.errors import StorageError
 
 _WAIT_S: Final = 0.2

@@ -12,12 +12,12 @@ from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.call import HttpCall
 from quorumlog.node.http.history.history import History
-from quorumlog.node.http.pace import paced
 from quorumlog.node.http.topic_sizes import TopicSizes
 from quorumlog.node.http.viewers import UNKNOWN
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
+from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.topics import TopicService
 
@@ -30,7 +30,6 @@ class TopicViews:
     ) -> None:
         self._machine = raft_group.machine
         self._reader = raft_group.reader
-        self._catch_up = raft_group.consensus.catch_up
         self._service = service
         self._sizes = sizes
         self._history = history
@@ -91,7 +90,6 @@ class TopicViews:
         return JSONResponse(self._history.of_topic(topic.topic_id))
 
     def _summary(self, topic: Topic) -> dict[str, Any]:
-        self._catch_up()
         traffic = self._reader.traffic.of(topic.topic_id)
         settings = {name: each for name, each in topic.settings._asdict().items() if "kafka" not in name}
         cleanup = "compact" if topic.settings.is_compacted else "delete"

@@ -29,7 +29,7 @@ _EMPTY_BYTES: Final = records.PREFIX.size + records.HEAD.size
 
 
 def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, bytes]:
-    """Return header and body of a produced batch, without decoding its records. Raises BatchError."""
+    """Return the header and body of a produced batch, without decoding its records. Raises BatchError."""
     if len(batch) > max_bytes:
         raise BatchTooLarge(f"batch: at most {max_bytes} bytes (max.message.bytes), got {len(batch)}")
     if len(batch) < _EMPTY_BYTES:
@@ -64,6 +64,11 @@ def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, b
         header.producer_id, header.producer_epoch = head.producer_id, head.producer_epoch
         header.sequence = head.sequence
     return header, body
+
+
+def is_compressed(body: bytes) -> bool:
+    """Return True if the records of a body from `checked` are compressed."""
+    return records.head_of(body).attributes != compression.NONE
 
 
 def is_quick(batches: Batches) -> bool:

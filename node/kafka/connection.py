@@ -20,10 +20,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
-from typing import Any, Final, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorumlog.node.kafka.apis import API_VERSIONS, APIS, PRODUCE, PRODUCE_LOWEST_SERVED, Api, versions_of
-from quorumlog.node.kafka.call import Context, Idle, KafkaCall
+from quorumlog.node.kafka.call import Idle, KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
@@ -33,8 +33,6 @@ from quorumlog.node.kafka.positions import Positions
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.security.access import Certified
-from quorumlog.node.security.logins import Logins
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseSlot
 from quorumlog.node.service.throttle import ASKING
@@ -42,6 +40,9 @@ from quorumlog.node.sockets import notice_silence, peer_name
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB
 from quorumlog.raft.base.errors import RaftError
+
+if TYPE_CHECKING:
+    from quorumlog.node.kafka.front import KafkaFront
 
 logger = logging.getLogger(__name__)
 
@@ -56,28 +57,6 @@ _SIGN_IN_S: Final = 10.0
 _THROTTLE_LOOK_S: Final = 1.0  # the quota may change meanwhile
 _SIZE, _HEADER = struct.Struct(">i"), struct.Struct(">hhi")
 _RESPONSE_HEADER: Final = struct.Struct(">ii")  # size, correlation id
-
-
-class Office(Protocol):
-    """What all connections share."""
-
-    context: Context
-    logins: Logins | None
-
-    def enter(self, connection: KafkaConnection) -> bool:
-        """Return whether a new connection may stay."""
-
-    def leave(self, connection: KafkaConnection) -> None:
-        """It has ended."""
-
-    def signed_in(self, connection: KafkaConnection) -> None:
-        """It is no stranger any more."""
-
-    def holds(self, connection: KafkaConnection, size: int) -> None:
-        """Note the request bytes of a connection; 0 if they are few. This may close any connection."""
-
-    def caller(self, method: str, proof: Certified | bytes | None, peer: str) -> Caller:
-        """Return the caller, as it is judged for a method. Raises Refusal."""
 
 
 @dataclass(slots=True)
@@ -100,18 +79,19 @@ class KafkaConnection(asyncio.Protocol):
     transport: asyncio.Transport
     sasl: Sasl
 
-    def __init__(self, office: Office, listener: int) -> None:
+    def __init__(self, listener: KafkaFront, endpoint: int) -> None:
         self.peer = self.host = ""
-        self.listener = listener
+        self.listener = endpoint
         self.positions = Positions()
         self.evicted = "", -math.inf
         self.is_stranger = False  # it has no certificate, and has not signed in yet
         self.task: asyncio.Future[None] | None = None  # nothing else begins while there is one
-        self._office = office
-        self._context = office.context
+        self._listener = listener
+        self._context = listener.context
         self._certificate: bytes | None = None
         self._buffer = bytearray()
         self._requests: deque[_Request] = deque()  # begun, and not sent yet
+        self._admitted = 0  # call slots that it holds at the listener
         self._client_id = ""
         self._idle: tuple[tuple[Any, bytes], Idle] | None = None  # with its request's class and bytes
         self._timer: asyncio.TimerHandle | None = None  # ends a stranger, or looks whether a quota is paid
@@ -131,9 +111,9 @@ class KafkaConnection(asyncio.Protocol):
         tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
         self._certificate = tls.getpeercert(binary_form=True) if tls is not None else None
         self.is_stranger = tls is not None and self._certificate is None
-        self.sasl = Sasl(self._office.logins, self.peer)
+        self.sasl = Sasl(self._listener.logins, self.peer)
         notice_silence(transport.get_extra_info("socket"))
-        if not self._office.enter(self):
+        if not self._listener.enter(self):
             self.transport.abort()
         elif self.is_stranger:
             self._timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self.transport.abort)
@@ -141,7 +121,7 @@ class KafkaConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """See asyncio."""
         self._buffer += data
-        self._advance()
+        self.advance()
 
     def eof_received(self) -> None:
         """See asyncio."""
@@ -150,7 +130,7 @@ class KafkaConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio. Writes that were proposed may still be applied."""
         if self._is_draining:
-            self._advance()
+            self.advance()
         else:
             self._end()
 
@@ -164,7 +144,7 @@ class KafkaConnection(asyncio.Protocol):
         slots, self._slots = self._slots, []
         for slot in slots:
             slot.release()
-        self._advance()
+        self.advance()
 
     # Client
 
@@ -210,11 +190,17 @@ class KafkaConnection(asyncio.Protocol):
         self._cancel_timer()
         self._buffer = bytearray()
         self._release()
-        self._office.leave(self)
+        self._listener.leave(self)
+        while self._admitted:
+            self._end_call()
+
+    def _end_call(self) -> None:
+        self._admitted -= 1
+        self._listener.end_call()
 
     # Requests.
 
-    def _advance(self) -> None:
+    def advance(self) -> None:
         """Begin the requests that may begin."""
         if self._is_advancing:  # a response that came at once
             return
@@ -239,7 +225,7 @@ class KafkaConnection(asyncio.Protocol):
         )
         if held > SMALL_BYTES or self._is_holding:
             self._is_holding = held > SMALL_BYTES
-            self._office.holds(self, held if self._is_holding else 0)
+            self._listener.holds(self, held if self._is_holding else 0)
 
     def _begin_all(self) -> bool:
         """Return whether a whole frame has to wait."""
@@ -259,6 +245,9 @@ class KafkaConnection(asyncio.Protocol):
                 return True
             if len(self._requests) >= (_PIPELINED_MAX if api is PRODUCE else 1):
                 return True
+            if not self._listener.admit_call(self):
+                return True
+            self._admitted += 1
             with memoryview(buffer) as view:
                 frame = bytes(view[_SIZE.size : end])
             del buffer[:end]
@@ -315,10 +304,12 @@ class KafkaConnection(asyncio.Protocol):
 
     def _call(self, api: Api, version: int) -> KafkaCall:
         caller: Caller = ANYONE
+        if api is not PRODUCE:  # the leader validates a write against its current state anyway
+            self._context.services.runner.admit(while_stopping=True)
         if api.method is not None:
             if self.is_stranger:
                 raise BadRequest("it needs a client certificate, or SASL first")
-            caller = self._office.caller(api.method, self.sasl.user or self._certificate, self.peer)
+            caller = self._listener.caller(api.method, self.sasl.user or self._certificate, self.peer)
         owner = caller.identity.name if caller.identity is not None else self.peer
         response_class = message_class(api.name, version, "Response")
         now_s = asyncio.get_running_loop().time()
@@ -348,7 +339,7 @@ class KafkaConnection(asyncio.Protocol):
             if not isinstance(error, BadRequest | Refusal | RaftError):
                 logger.error("unexpected error in a Kafka request", exc_info=error)
             self.close(f"{self._requests[-1] if self._requests else 'a request'}: {error}")
-        self._advance()
+        self.advance()
 
     async def _parsed(self, kind: Any, cursor: Cursor) -> Fields:
         if len(cursor.data) <= _IN_THREAD_BYTES:
@@ -376,7 +367,7 @@ class KafkaConnection(asyncio.Protocol):
         elif self.is_stranger and self.sasl.user is not None:
             self.is_stranger = False
             self._cancel_timer()
-            self._office.signed_in(self)
+            self._listener.signed_in(self)
 
     async def _produce_slowly(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
         await self._production(request, call, await self._parsed(kind, cursor)).begin()
@@ -392,13 +383,15 @@ class KafkaConnection(asyncio.Protocol):
             self.close("a write with acks=0 has failed")
         self._finish(request, [] if isinstance(response, bool) else response)
         if self._buffer:  # not from within the callback of a commit
-            asyncio.get_running_loop().call_soon(self._advance)
+            asyncio.get_running_loop().call_soon(self.advance)
 
     def _finish(self, request: _Request, response: list[bytes]) -> None:
         request.response = response
         requests, durations = self._requests, self._context.services.runner.calls.durations
         while requests and (pieces := requests[0].response) is not None:
             done = requests.popleft()
+            if self._admitted:  # otherwise the connection has ended and released its slots
+                self._end_call()
             if pieces and not self.transport.is_closing():
                 self._send(done, pieces)
             durations[f"Kafka{done.api.name}", "OK"].add(perf_counter() - done.began_s)
@@ -437,7 +430,7 @@ class KafkaConnection(asyncio.Protocol):
             self._mute(debt_s)
         else:
             self._debts.clear()
-            self._advance()
+            self.advance()
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:

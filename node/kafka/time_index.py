@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto.batch import decode_checked_batch
 from quorumlog.storage.view import NO_TIMESTAMP, BatchRow, Span
 
@@ -82,7 +83,7 @@ class TimeIndex:
     async def _blocks(self, place: Place, file: Span) -> AsyncIterator[Span]:
         offset, largest_ms, thinned_at = file.first, NO_TIMESTAMP, place.topic.thinned_at
         while (offset := max(offset, place.partition.start_offset)) < file.end:
-            await asyncio.sleep(0)
+            await yield_now()
             blocks = await self._reader.look_up(partial(self._views.block_spans, *place.key, offset))
             if not blocks:
                 return

@@ -10,7 +10,6 @@ that come first by name; `quorumlog_metrics_omitted_topics` says how many topics
 
 from __future__ import annotations
 
-import asyncio
 import os
 import platform
 from collections.abc import Iterable, Iterator
@@ -26,6 +25,7 @@ from quorumlog.node.observe.families import Labels, counter, gauge, histogram
 from quorumlog.node.observe.work_metrics import WorkMetrics
 from quorumlog.node.peers.status import Statuses, lag_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.security.tls import Certificates
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.runner import Calls
@@ -78,12 +78,11 @@ class Metrics:
 
     async def text(self, caller: Caller) -> bytes:
         """Return all that the caller may see; the loop goes on between one piece and the next."""
-        self._consensus.catch_up()
         pieces = []
         for metric in chain(self._collect(caller), await self._work.collect(caller)):
             for first in range(0, max(1, len(metric.samples)), _SAMPLES_PER_PIECE):
                 pieces.append(_exposed(metric, first))
-                await asyncio.sleep(0)
+                await yield_now()
         return b"".join(pieces)
 
     def _note_leader(self, role: Role, term: int, leader_id: str | None) -> None:

@@ -7,7 +7,6 @@ loop goes on between one group and the next.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
@@ -17,10 +16,10 @@ from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.observe.families import Labels, counter, gauge
+from quorumlog.node.raft_group.yield_budget import sliced, yield_now
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.rights import sees_all_topics
 from quorumlog.node.service.services import Services
-from quorumlog.node.service.slices import sliced
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PREFIX
 
@@ -51,7 +50,7 @@ class WorkMetrics:
             totals = self._queues.totals(group)
             if totals is not None:
                 states += [({"group": group.name, "state": name}, n) for name, n in totals._asdict().items()]
-            await asyncio.sleep(0)
+            await yield_now()
         return [
             *self._about_groups(shown, len(seen)),
             gauge("group_lag_records", "Records that the group has not committed.", lags),

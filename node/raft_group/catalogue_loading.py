@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final
 
 from quorumlog.node.raft_group.reader import Reader
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.errors import StorageError
 from quorumlog.storage.view_set import ViewSet
@@ -31,5 +32,5 @@ async def keep_catalogue_loaded(reader: Reader, views: ViewSet) -> None:
                 topics = dict(archive.topics)
                 for topic_id in [each for each in topics if topics[each] is not loaded.get(each)]:
                     await reader.look_up(partial(load_topic, topic_id))
-                    await asyncio.sleep(0)
+                    await yield_now()
                 loaded = topics

@@ -11,6 +11,7 @@ from functools import partial
 
 from quorumlog.node.raft_group.merged import AppendTimes
 from quorumlog.node.raft_group.reader import Place, Reader
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.storage.archive.merging import first_append_time_ms
@@ -90,7 +91,7 @@ class Lookups:
 
     async def measure(self, place: Place) -> service_pb2.PartitionMeasure:
         """Measure the stored part of a partition here. Raises Damaged, NotHere, Refusal."""
-        await asyncio.sleep(0)  # callers measure many partitions in a row
+        await yield_now()  # callers measure many partitions in a row
         measure, edges = await self._reader.look_up(partial(self._measure, place))
         start, end = place.partition.start_offset, place.partition.next_offset
         if edges:
@@ -100,7 +101,7 @@ class Lookups:
 
     async def size(self, place: Place) -> int:
         """Return the retained bytes of a partition here, without opening a file. Raises Damaged, NotHere."""
-        await asyncio.sleep(0)
+        await yield_now()
         views = self._views
         return await self._reader.look_up(lambda: views.sizes(*place.key, place.partition.start_offset)[0])
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from operator import add
-from typing import Final
+from typing import Final, Protocol
 
-from quorumlog.node.service.slices import Slices
+from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import BadBatch, BatchTooLarge, ParsedBatch
 
@@ -17,19 +17,31 @@ _BYTES_PER_US: Final = 1_000
 _HEADER_US: Final = 2
 
 
+class EncodedBatch(Protocol):
+    """Any object that has a batch's header and its encoded body."""
+
+    @property
+    def header(self) -> batch_pb2.BatchHeader:
+        """The batch header."""
+
+    @property
+    def body(self) -> bytes:
+        """The encoded records."""
+
+
 class BatchContents:
     """One parsed batch. All methods raise BatchError."""
 
-    def __init__(self, batch: ParsedBatch, slices: Slices) -> None:
+    def __init__(self, batch: ParsedBatch, budget: YieldBudget) -> None:
         self.batch = batch
-        self._slices = slices
+        self._budget = budget
 
     @classmethod
-    async def of(cls, header: batch_pb2.BatchHeader, body: bytes, slices: Slices) -> BatchContents:
+    async def of(cls, header: batch_pb2.BatchHeader, body: bytes, budget: YieldBudget) -> BatchContents:
         """Parse a batch whose header and checksum were checked."""
         batch = ParsedBatch(header, body)
-        await slices.spend(batch.memory_bytes // _BYTES_PER_US)
-        return cls(batch, slices)
+        await budget.spend(batch.memory_bytes // _BYTES_PER_US)
+        return cls(batch, budget)
 
     async def headers(self) -> AsyncIterator[tuple[int, str, bytes]]:
         """Yield the record's position, the name and the value of every header."""
@@ -41,10 +53,10 @@ class BatchContents:
                     f"headers of record {position}: expected rising positions and a value per name"
                 )
             previous = position
-            await self._slices.spend(_HEADER_US)
+            await self._budget.spend(_HEADER_US)
             for name, value in zip(names, values, strict=True):
                 yield position, name, value
-                await self._slices.spend(_HEADER_US)
+                await self._budget.spend(_HEADER_US)
 
     async def check_record_sizes(self, limit: int) -> None:
         """Raise BatchTooLarge if a record is above the topic's limit."""
@@ -53,7 +65,7 @@ class BatchContents:
             step = slice(first, first + _RECORDS_PER_STEP)
             sizes = list(map(len, values[step]))
             _check_size(max(map(add, sizes, map(len, keys[step])) if keys else sizes), limit)
-            await self._slices.spend(len(sizes) // _RECORDS_PER_US)
+            await self._budget.spend(len(sizes) // _RECORDS_PER_US)
         current, size = -1, 0
         async for position, name, value in self.headers():
             if position != current:

@@ -16,9 +16,9 @@ from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
-from quorumlog.node.service.batch_contents import BatchContents
+from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.service.batch_contents import BatchContents, EncodedBatch
 from quorumlog.node.service.call import Caller
-from quorumlog.node.service.slices import Slices
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PREFIX, TOPIC_HEADER
 from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR
@@ -61,16 +61,16 @@ def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | Non
 
 async def require_job_topics(
     caller: Caller,
-    batches: Iterable[service_pb2.TopicBatch | service_pb2.FetchedBatch],
-    slices: Slices | None = None,
+    batches: Iterable[EncodedBatch],
+    budget: YieldBudget | None = None,
 ) -> None:
     """Raise Refusal unless the caller has the right to the topics that these delayed jobs were sent to.
 
     A queue does not know its topics before its first worker joins. Raises BatchError.
     """
-    slices = slices or Slices()
+    budget = budget or YieldBudget()
     for batch in batches:
-        contents = await BatchContents.of(batch.header, batch.body, slices)
+        contents = await BatchContents.of(batch.header, batch.body, budget)
         async for _, name, value in contents.headers():
             if name == TOPIC_HEADER:
                 topic = value.decode(errors="replace")

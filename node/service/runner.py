@@ -66,7 +66,6 @@ class CallRunner:
         if method.is_stream:
             self.calls.open_streams[method.short_name] += 1
         try:
-            self._consensus.catch_up()
             call.admit(method, request)
             if method.is_throttled and self._machine.quotas:
                 await self._throttle.allow(call.owner, ASKING, 1)
@@ -86,9 +85,20 @@ class CallRunner:
                 self.calls.durations[method.short_name, code].add(perf_counter() - began_s)
         return response
 
-    def admit(self, cluster: str | bytes | None = None, cluster_id: str | bytes | None = None) -> None:
-        """Raise Refusal if the node is stopping, or if the caller expects another cluster (None: any)."""
-        if not self.is_open:
+    def admit(
+        self,
+        cluster: str | bytes | None = None,
+        cluster_id: str | bytes | None = None,
+        *,
+        while_stopping: bool = False,
+    ) -> None:
+        """Admit a request from any listener, and apply deferred entries so that it sees current state.
+
+        Raises Refusal if the node is stopping, or if the caller expects another cluster (None: any).
+        `while_stopping`: the listener still responds during shutdown, as Kafka and HTTP do.
+        """
+        self._consensus.catch_up()
+        if not (self.is_open or while_stopping):
             raise shutting_down()
         if cluster not in (None, self._cluster):
             problem = f"cluster: expected {cluster!r}, this is {self._cluster!r}"

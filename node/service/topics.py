@@ -15,10 +15,10 @@ from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.raft_group.session import RAFT_GROUP, raft_index_after, token_at
+from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.redaction import offsets_to_redact
 from quorumlog.node.service.rights import require_changeable, require_topic
-from quorumlog.node.service.slices import Slices
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.delays import PREFIX
@@ -221,11 +221,11 @@ class TopicService:
         request = parse(service_pb2.ListTopicsRequest, raw)
         await self._fresh(request, deadline_of(call, WAIT_S))
         applied_index = self._machine.applied_index
-        topics, slices = [], Slices()
+        topics, budget = [], YieldBudget()
         for topic in self._machine.topics.by_name():  # one that is deleted meanwhile is still listed
             if call.caller.sees(topic.name) and queue_id_of(topic) is None:
                 topics.append(self._describe(topic))
-                await slices.spend(_DESCRIBE_US + 2 * len(topic.partitions))
+                await budget.spend(_DESCRIBE_US + 2 * len(topic.partitions))
         return service_pb2.ListTopicsResponse(
             topics=topics, token=token_at(self._machine, applied_index), applied_index=applied_index
         ).SerializeToString()

@@ -23,13 +23,13 @@ from quorumlog.client import (
     UnknownOption,
 )
 from quorumlog.client.grpc.credentials import login_metadata
+from quorumlog.node import sockets
 from quorumlog.node.config.node_config import ConfigError
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security import logins as logins_module
 from quorumlog.node.security.attempts import OF_ADDRESS, OF_USER, Attempts
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.logins import Logins
-from quorumlog.node.wire import front as wire_front
 from quorumlog.proto import entry_pb2, service_pb2_grpc
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.batch import Record, encode_batch
@@ -177,7 +177,7 @@ async def test_the_fast_wire_serves_no_one_before_the_welcome(
         assert (await stranger.failure()).reason == "UNAUTHENTICATED"
         assert await stranger.has_ended()
         await stranger.close()
-    monkeypatch.setattr(wire_front, "STRANGERS_MAX", 1)
+    monkeypatch.setattr(sockets, "UNAUTHENTICATED_MAX", 1)
     monkeypatch.setattr("quorumlog.node.wire.connection._HELLO_S", 3600)
     user, first = await wire(node, "alice"), await wire(node)
     first.send(Kind.PING, 0)

@@ -142,7 +142,7 @@ async def test_random_bytes_harm_no_one(node: LocalNode, wire: RawWire, connect:
         await stranger.close()
     wire.begin(1, Method.STATUS, STATUS)
     assert (await wire.read()).kind == Kind.RESPONSE
-    await until(lambda: len(node.wire._connections) == 1 and node.wire._under_way == 0)
+    await until(lambda: len(node.wire._connections) == 1 and node.wire._calls_in_flight == 0)
 
 
 async def test_a_method_that_the_node_lacks_is_refused_alone(wire: RawWire) -> None:
@@ -168,8 +168,8 @@ async def test_a_cancelled_call_ends(node: LocalNode, wire: RawWire) -> None:
     wire.send(Kind.CANCEL, 1)
     wire.begin(2, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
     wire.send(Kind.CANCEL, 2)  # perhaps before it has begun
-    await until(lambda: node.wire._under_way == 0)
-    (connection,) = node.wire._connections.values()
+    await until(lambda: node.wire._calls_in_flight == 0)
+    (connection,) = node.wire._connections
     await until(lambda: not connection._streams)
     assert connection.unread_bytes == 0
 

@@ -14,12 +14,12 @@ from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.history.node_watch import NodeWatch
 from quorumlog.node.http.history.series import POINTS, STEP_S, Columns, Series, SeriesSet
 from quorumlog.node.http.history.topic_watch import STILL, AskPeers, PeerWatch, Rates, TopicWatch
-from quorumlog.node.http.pace import paced
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import LEVEL_3_GROUPS
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.yield_budget import paced
 
 logger = logging.getLogger(__name__)
 

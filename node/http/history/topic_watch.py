@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NamedTuple
 
 from quorumlog.node.http.history.events import Events
-from quorumlog.node.http.pace import paced
 from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
+from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.node.service.group.queue.inspection import QueueTotals
 from quorumlog.proto import service_pb2
 

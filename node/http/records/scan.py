@@ -18,10 +18,10 @@ from concurrent.futures import Executor
 from contextlib import suppress
 from typing import Any, Final
 
-from quorumlog.node.http.pace import Pace
 from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import origin_of
 from quorumlog.node.http.records.walk import Walk, end_of
+from quorumlog.node.raft_group.yield_budget import TimedYieldBudget
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchColumns, BatchError, Record, decode_batch
 
@@ -43,7 +43,7 @@ class Scan:
         self._wanted = wanted
         self._limit = limit
         self._show = show
-        self._pace = Pace()
+        self._budget = TimedYieldBudget()
         self._until = 0.0
 
     async def run(self, walks: Sequence[Walk]) -> None:
@@ -51,8 +51,8 @@ class Scan:
         turns: list[tuple[int, int]] = []
 
         async def line_up(number: int) -> None:
-            await self._pace.rest()
-            time_ms = await walks[number].next_time_ms(self._pace)
+            await self._budget.rest()
+            time_ms = await walks[number].next_time_ms(self._budget)
             if time_ms is not None:
                 heapq.heappush(turns, (-time_ms if walks[number].backwards else time_ms, number))
 
@@ -88,8 +88,8 @@ class Scan:
                     self.records.append({**shown, "append_time_ms": batch.append_time_ms, **origin})
                 if self._is_over():
                     return
-                if self._pace.is_due:
-                    await self._pace.rest()
+                if self._budget.is_due:
+                    await self._budget.rest()
         walk.position = batch.base_offset if walk.backwards else end_of(batch)
 
     async def _decode(self, batch: service_pb2.FetchedBatch) -> BatchColumns:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorumlog.node.http.pace import Pace
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place, Selection
+from quorumlog.node.raft_group.yield_budget import TimedYieldBudget
 from quorumlog.proto import service_pb2
 
 WINDOW_BYTES: Final = 64 * 1024  # a larger batch is a window of its own, and is read only in its turn
@@ -36,7 +36,7 @@ class Walk:
         start = self.place.partition.start_offset
         return max(0, self.position - start if self.backwards else self._end - max(start, self.position))
 
-    async def next_time_ms(self, pace: Pace) -> int | None:
+    async def next_time_ms(self, budget: TimedYieldBudget) -> int | None:
         """Return when the next batch was appended, without reading it; None at the end."""
         if self._batches:
             return self._batches[-1].append_time_ms
@@ -44,7 +44,7 @@ class Walk:
             time_ms = await (self._select_before() if self.backwards else self._select_after())
             if time_ms is not None:
                 return time_ms
-            await pace.rest()
+            await budget.rest()
         return None
 
     async def take(self) -> service_pb2.FetchedBatch | None:

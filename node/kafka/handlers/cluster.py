@@ -11,6 +11,7 @@ from quorumlog.node.kafka.codec.errors import CLUSTER, ErrorCode
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import outcome
 from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.yield_budget import yield_now
 
 _METADATA_TOPIC: Final = "__cluster_metadata"  # Kafka's name for the Raft log
 
@@ -40,7 +41,7 @@ async def _directory(call: KafkaCall, request: Fields) -> Fields:
         if sizes:
             partitions = [{"partition_index": each, "partition_size": size} for each, size in sizes.items()]
             topics.append({"name": topic.name, "partitions": partitions})
-            await asyncio.sleep(0)
+            await yield_now()
     usage = await asyncio.to_thread(shutil.disk_usage, call.context.config.data)
     return {"topics": topics, "total_bytes": usage.total, "usable_bytes": usage.free}
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -24,6 +23,7 @@ from quorumlog.node.kafka.topic_configs import (
     configs_of,
     items,
 )
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 
@@ -111,7 +111,7 @@ async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
         if request["include_synonyms"]:
             entries = [each | {"synonyms": [each | {"source": each["config_source"]}]} for each in entries]
         room -= len(entries)
-        await asyncio.sleep(0)
+        await yield_now()
         return {"configs": entries}
 
     return {

@@ -18,8 +18,8 @@ from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.leadership import rests_on_state
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Selection
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
+from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.fetch import MAX_WAIT_S
-from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import READING
 from quorumlog.proto.batch import BatchError
 from quorumlog.raft.base.errors import NotConfirmed
@@ -60,7 +60,6 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
         for topic in request["topics"]
         for each in topic["partitions"]
     ]
-    call.context.raft_group.consensus.catch_up()
     if await _resolve(call, wanted):  # only a node that has everything may say that something does not exist
         is_confirmed = await call.context.brokers.confirm()
         doubtful = await _resolve(call, wanted)
@@ -89,7 +88,6 @@ class _IdleFetch:
         self._keys = {place.key for place, _ in self._seen}
 
     def is_current(self, call: KafkaCall) -> bool:
-        call.context.raft_group.consensus.catch_up()
         if call.throttled_ms or _why_elsewhere(call) is not None:
             return False
         try:
@@ -131,9 +129,9 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
 
 async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
     """Find the partitions. Return those whose error may only mean that this node lags."""
-    elsewhere, doubtful, slices = _why_elsewhere(call), [], Slices()
+    elsewhere, doubtful, budget = _why_elsewhere(call), [], YieldBudget()
     for each in wanted:
-        await slices.spend(_PARTITION_US)
+        await budget.spend(_PARTITION_US)
         each.error = elsewhere
         if elsewhere is not None:
             continue
@@ -154,9 +152,9 @@ async def _refuse_stale(call: KafkaCall, wanted: list[_Wanted]) -> None:
 
     Any other client may have chosen that offset, and a reset could make it skip records.
     """
-    positions, groups, slices = call.client.positions, call.context.raft_group.machine.groups, Slices()
+    positions, groups, budget = call.client.positions, call.context.raft_group.machine.groups, YieldBudget()
     for each in wanted:
-        await slices.spend(_PARTITION_US)
+        await budget.spend(_PARTITION_US)
         if each.error is not None or (place := each.place) is None:
             continue
         if positions.is_stale(place, each.offset):
@@ -164,7 +162,7 @@ async def _refuse_stale(call: KafkaCall, wanted: list[_Wanted]) -> None:
                 positions.forget(place)
                 if each.offset not in committed:
                     each.error = KafkaError(ErrorCode.offset_out_of_range)
-            await slices.spend(len(groups))
+            await budget.spend(len(groups))
         positions.record(place, each.offset, each.offset)
 
 
@@ -211,10 +209,10 @@ async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s:
 
 async def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: int) -> bool:
     """Return whether the response should go now."""
-    size, rows, is_ready, slices = 0, 0, False, Slices()
+    size, rows, is_ready, budget = 0, 0, False, YieldBudget()
     reader, elsewhere = call.context.raft_group.reader, _why_elsewhere(call)
     for each in wanted:
-        await slices.spend(_PARTITION_US)
+        await budget.spend(_PARTITION_US)
         each.selected, each.error = None, each.error or elsewhere
         if each.error is not None or (place := each.place) is None:
             is_ready = True
@@ -244,7 +242,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], room: int) -> None:
     chosen = [(each, each.selected) for each in wanted if each.selected is not None]
     if not chosen:
         return
-    raft_group, slices, size = call.context.raft_group, Slices(), 0
+    raft_group, budget, size = call.context.raft_group, YieldBudget(), 0
     await call.reserve(sum(selected.size for _, selected in chosen))
     for each, selected in chosen:
         try:
@@ -269,7 +267,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], room: int) -> None:
                 size += sum(map(len, records))
                 selected.count()
                 call.client.positions.record(selected.place, each.offset, selected.next_offset)
-        await slices.spend(_ROW_US * len(selected.located))
+        await budget.spend(_ROW_US * len(selected.located))
     call.charge(READING, size)
 
 
@@ -278,15 +276,15 @@ async def _response(
 ) -> list[bytes]:
     version, is_flexible = call.version, call.response_class.__flexible__
     end, remaining = b"\x00" if is_flexible else b"", iter(wanted)
-    no_aborted, slices = writer.length(0, is_flexible), Slices()
+    no_aborted, budget = writer.length(0, is_flexible), YieldBudget()
     pieces = [_INT32.pack(call.throttled_ms), _NO_SESSION.pack(code, 0) if version >= 7 else b""]
     pieces.append(writer.length(len(topics), is_flexible))
     for topic in topics:
         name = topic["topic_id"] if version >= 13 else writer.string(topic["topic"], is_flexible)
-        await slices.spend(_PARTITION_US)
+        await budget.spend(_PARTITION_US)
         pieces += name, writer.length(len(topic["partitions"]), is_flexible)
         for _, each in zip(topic["partitions"], remaining, strict=False):
-            await slices.spend(_PARTITION_US)
+            await budget.spend(_PARTITION_US)
             error = 0 if each.error is None else failure(each.error, PARTITIONS)["error_code"]
             start, watermark = (-1, -1) if error else each.bounds
             pieces += (

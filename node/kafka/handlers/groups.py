@@ -11,13 +11,13 @@ from quorumlog.node.kafka.handlers.items import Confirmed, outcome
 from quorumlog.node.kafka.handlers.membership import coordinating
 from quorumlog.node.kafka.handlers.operations import group_operations
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.raft_group.yield_budget import sliced
 from quorumlog.node.service.group.classic.rebalance import Participant, Rebalancer, State
 from quorumlog.node.service.group.classic.subscriptions import (
     CONSUMER,
     assigned_partitions,
     subscribed_topics,
 )
-from quorumlog.node.service.slices import sliced
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import Area, failure
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.service.slices import Slices
+from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.raft.base.errors import NotConfirmed
 
 _ITEM_US = 20
@@ -29,7 +29,7 @@ async def by_partition(
     **unknown: int,
 ) -> list[Fields]:
     """Return the entries of topics and their partitions; `unknown`: the fields beside an error."""
-    slices, entries = Slices(), []
+    budget, entries = YieldBudget(), []
     for topic in topics:
         partitions = []
         for each in topic["partitions"]:
@@ -37,7 +37,7 @@ async def by_partition(
             partitions.append(
                 await outcome(work(topic["name"], each), area, partition_index=number, **unknown)
             )
-            await slices.spend(_ITEM_US)
+            await budget.spend(_ITEM_US)
         entries.append({"name": topic["name"], "partitions": partitions})
     return entries
 
@@ -51,11 +51,11 @@ class Confirmed:
     def __init__(self, call: KafkaCall) -> None:
         self._call = call
         self._is_confirmed: bool | None = None
-        self._slices = Slices()
+        self._budget = YieldBudget()
 
     async def __call__(self) -> None:
         """Raise NotConfirmed unless this node has everything that was acknowledged before the request."""
-        await self._slices.spend(_ITEM_US)
+        await self._budget.spend(_ITEM_US)
         if self._is_confirmed is None:
             self._is_confirmed = await self._call.context.brokers.confirm()
         if not self._is_confirmed:

@@ -16,7 +16,7 @@ from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.raft_group.leadership import rests_on_state
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_audit_topic
-from quorumlog.node.service.slices import Slices
+from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -34,14 +34,14 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
     is_confirmed = await call.context.brokers.confirm()
     asked = request["topics"]
     found: list[Topic | Fields] = []
-    slices = Slices()
+    budget = YieldBudget()
     if asked is None or (call.version == 0 and not asked):
         found += call.visible_topics()
     else:
         creates = call.context.kafka.auto_create_topics and request.get("allow_auto_topic_creation", True)
         for name, topic_id in dict.fromkeys((each["name"], each.get("topic_id", _NO_ID)) for each in asked):
             found.append(await _find(call, name, topic_id, is_confirmed=is_confirmed, creates=creates))
-            await slices.spend(_TOPIC_US)
+            await budget.spend(_TOPIC_US)
     view, kind, encoded = call.view, fields_of(call.response_class)["topics"].struct, []
     for each in found:
         if isinstance(each, Topic):
@@ -51,7 +51,7 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
             encoded.append(_encoded(kind, each.name, topic_id, count, is_audit_topic(each), operations, view))
         else:
             encoded.append(encode(kind, each))
-        await slices.spend(_TOPIC_US)
+        await budget.spend(_TOPIC_US)
     cluster = _cluster(call, request, view)
     return [encode_around(call.response_class, cluster, "topics", len(encoded), b"".join(encoded))]
 

@@ -6,7 +6,6 @@ A Produce request is begun without a task if nothing has to be waited for, and a
 
 from __future__ import annotations
 
-import asyncio
 import struct
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -26,14 +25,17 @@ from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.raft_group.leadership import not_leader, rests_on_state
 from quorumlog.node.raft_group.proposals import results_of
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.service.appending.append_request import KEY_HASHES_MAX, AppendRequest
+from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.service.appending.append_request import (
+    AppendRequest,
+    MissingKeys,
+    check_all_contents,
+    writable_topic,
+)
 from quorumlog.node.service.appending.produce import MAX_BATCHES
-from quorumlog.node.service.batch_contents import BatchContents
-from quorumlog.node.service.rights import require_changeable
-from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import WRITING
 from quorumlog.proto import service_pb2
-from quorumlog.proto.batch import BadBatch, ParsedBatch
+from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.methods import Method
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.raft.base.proposal import Committed
@@ -41,20 +43,11 @@ from quorumlog.raft.base.proposal import Committed
 NO_TRANSACTIONS: Final = "quorumlog does not serve Kafka transactions: do not set transactional.id"
 
 _QUICK_BATCHES: Final = 64  # that are checked without yielding to the event loop
-_RECORD_ERRORS_MAX: Final = 1_000
 _CHECK_US: Final = 30
 _RESULT: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
 _INT32, _INT64, _PAIR = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">ii")
 
 _Outcome: TypeAlias = AppendRequest | Committed | Exception  # an AppendRequest: it is yet to be proposed
-
-
-class _WithoutKeys(BadBatch):
-    """The response names the records, so that a client can tell them from the others in their batch."""
-
-    def __init__(self, topic: str, keys: Sequence[bytes | None]) -> None:
-        super().__init__(f"topic {topic} is compacted: every record needs a key")
-        self.positions = [position for position, key in enumerate(keys) if key is None][:_RECORD_ERRORS_MAX]
 
 
 class Production:
@@ -84,25 +77,26 @@ class Production:
         if not consensus.has_room(self._call.owner, self._size):
             return False
         self._outcomes = [self._checked(name, each) for name, each in self._given]
-        if not all(isinstance(each, AppendRequest) and not _needs_records(each) for each in self._outcomes):
-            return False
+        for each in self._outcomes:
+            if not isinstance(each, AppendRequest) or each.needs_contents(self._call.caller):
+                return False
         self._propose()
         return True
 
     async def begin(self) -> None:
         """As `begin_now`, after waiting for an election, for room, or for decoded records."""
-        call, slices = self._call, Slices()
+        call, budget = self._call, YieldBudget()
         is_confirmed = not self._raft_group.consensus.is_leader and await call.context.brokers.confirm()
-        self._outcomes = []
+        checked = []
         for name, each in self._given:
             outcome = self._checked(name, each)
             if isinstance(outcome, Exception) and rests_on_state(outcome) and not is_confirmed:
                 is_confirmed = await call.context.brokers.confirm()
                 outcome = self._checked(name, each) if is_confirmed else NotConfirmed("no leader is known")
-            if isinstance(outcome, AppendRequest) and _needs_records(outcome):
-                outcome = await self._with_records(outcome, slices)
-            self._outcomes.append(outcome)
-            await slices.spend(_CHECK_US)
+            checked.append(outcome)
+            await budget.spend(_CHECK_US)
+        await check_all_contents(checked, call.caller, self._raft_group, budget)
+        self._outcomes = [*checked]
         if self._raft_group.consensus.is_leader:
             await call.context.services.produce.has_room(call.owner, self._size)
         self._propose()
@@ -118,37 +112,26 @@ class Production:
                 raise KafkaError(ErrorCode.invalid_request, f"a request has at most {MAX_BATCHES} batches")
             if not consensus.is_leader:
                 raise not_leader(consensus)
-            topic = call.place(name, given["index"]).topic
-            require_changeable(call.caller, self._raft_group.machine, name)
-            most = min(
-                topic.settings.kafka_batch_bytes or BATCH_BYTES, call.context.config.limits.batch_bytes
+            if name.startswith(PREFIX):
+                call.topic(name)  # hides the topics of delayed jobs from Kafka clients
+            topic = writable_topic(call.caller, self._raft_group, name, given["index"])
+            limits, settings = call.context.config.limits, topic.settings
+            max_bytes = min(settings.kafka_batch_bytes or BATCH_BYTES, limits.batch_bytes)
+            header, body = batches.checked(given["records"], max_bytes)
+            return AppendRequest.checked(
+                topic,
+                given["index"],
+                header,
+                body,
+                limits,
+                is_compressed=batches.is_compressed(body),
+                requires_keys=settings.is_compacted,  # as in Kafka; native producers may omit the key
             )
-            header, body = batches.checked(given["records"], most)
         except Exception as error:  # noqa: BLE001 - each batch has its own outcome
             return error
-        return AppendRequest(topic, given["index"], header, header.SerializeToString(), body)
-
-    async def _with_records(self, append: AppendRequest, slices: Slices) -> AppendRequest | Exception:
-        header, settings, encryption = append.header, append.topic.settings, self._raft_group.encryption
-        try:
-            parsed = await asyncio.get_running_loop().run_in_executor(
-                self._raft_group.executor, ParsedBatch, header, append.body
-            )
-            keys = parsed.keys(0, header.count) or [None] * header.count
-            if settings.is_compacted and None in keys:
-                return _WithoutKeys(append.topic.name, keys)
-            if settings.max_record_bytes:
-                await BatchContents(parsed, slices).check_record_sizes(settings.max_record_bytes)
-            if settings.key_guards and header.count <= KEY_HASHES_MAX:
-                append.key_id, append.key_hashes = encryption.key_id, encryption.hashes(keys)
-        except Exception as error:  # noqa: BLE001 - as above
-            return error
-        header.last_timestamp_ms = header.first_timestamp_ms + max(parsed.body.timestamp_deltas)
-        append.packed_header = header.SerializeToString()
-        return append
 
     def _propose(self) -> None:
-        call, service = self._call, self._call.context.services.produce
+        call = self._call
         timeout_ms = self._request["timeout"]
         timeout_s = timeout_ms / 1000 if timeout_ms > 0 else call.context.config.limits.produce_timeout_s
         call.charge(WRITING, self._size)
@@ -160,7 +143,7 @@ class Production:
                 self._left -= 1
                 continue
             try:
-                proposal = service.proposal(append, call.owner)
+                proposal = append.proposal(self._raft_group, call.owner)
                 proposal.feature_level = KAFKA_LEVEL
                 self._raft_group.consensus.submit(proposal, timeout_s, partial(self._resolve, position))
             except Exception as error:  # noqa: BLE001 - as above
@@ -230,13 +213,6 @@ def _has(topic: Topic | None, partition: int) -> TypeGuard[Topic]:
     return topic is not None and partition < len(topic.partitions)
 
 
-def _needs_records(append: AppendRequest) -> bool:
-    """Some clients leave the largest timestamp out; lookups by time need it."""
-    settings, header = append.topic.settings, append.header
-    lacks_time = header.last_timestamp_ms < header.first_timestamp_ms
-    return bool(settings.is_compacted or settings.key_guards or settings.max_record_bytes or lacks_time)
-
-
 def _result(outcome: _Outcome) -> int | Fields:
     """Return the base offset, or the error."""
     if isinstance(outcome, Committed):
@@ -248,7 +224,7 @@ def _result(outcome: _Outcome) -> int | Fields:
         return appended.base_offset
     assert isinstance(outcome, Exception), "every batch has its outcome"
     return failure(outcome, PARTITIONS) | {
-        "invalid": outcome.positions if isinstance(outcome, _WithoutKeys) else ()
+        "invalid": outcome.positions if isinstance(outcome, MissingKeys) else ()
     }
 
 

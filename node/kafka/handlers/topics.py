@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Iterable
 from typing import Final
@@ -16,6 +15,7 @@ from quorumlog.node.kafka.handlers.items import Confirmed, by_partition, outcome
 from quorumlog.node.kafka.topic_configs import changes_for
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.topics import check_creation
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
@@ -32,7 +32,7 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
     repeated, confirmed = _repeated(request["topics"]), Confirmed(call)
 
     async def create(topic: Fields) -> Fields:
-        await asyncio.sleep(0)
+        await yield_now()
         if len(request["topics"]) > _CREATIONS_MAX:
             raise KafkaError(ErrorCode.policy_violation, f"a request creates at most {_CREATIONS_MAX} topics")
         name, configs = topic["name"], given_configs(topic["configs"])

@@ -1,54 +1,171 @@
-"""AppendRequest: a producer's batch, checked as far as a node can before the log has it."""
+"""The validator of produced batches, shared by gRPC, the fast wire, transactions and the Kafka listener.
+
+A batch is validated in three steps:
+
+1. `writable_topic` checks the caller's permissions, and that the partition exists.
+2. The batch format's own parser checks the header and the checksum. `AppendRequest.checked` then applies the
+   limits that need no decoding.
+3. If `needs_contents` is true, `check_contents` decodes the records and checks them.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import asyncio
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.topics import Topic, unknown_partition
+from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.batch_contents import BatchContents
-from quorumlog.node.service.call import Call
+from quorumlog.node.service.call import Caller
 from quorumlog.node.service.rights import (
     is_restricted_in,
     require_changeable,
     require_job_topics,
     require_topic,
 )
-from quorumlog.node.service.slices import Slices
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
-from quorumlog.proto.batch import BatchTooLarge, check_batch_header
+from quorumlog.proto.batch import ENCODING_KAFKA, BadBatch, BatchTooLarge, ParsedBatch, check_batch_header
+from quorumlog.proto.entry import append_fragment
 from quorumlog.proto.protocol import TRACE_BYTES_MAX
 from quorumlog.proto.reason import Reason
+from quorumlog.raft.base.proposal import Proposal
 
 # All fields of a header at their largest take 90 bytes; unknown fields would be replicated as they are.
 _HEADER_BYTES_MAX: Final = 256
 # The overhead of a body's columns for each record: tags, sizes, a timestamp delta, and headers that the
 # sender adds if it makes spans.
 _RECORD_OVERHEAD_BYTES: Final = 64 + TRACE_BYTES_MAX
-_BATCH_US: Final = 15  # to check a batch without reading its records
+BATCH_US: Final = 15  # to check a batch without reading its records
 _HASH_US: Final = 2
-# Of one request: they take room in its entry and time on the loop. Without them guards are merely stricter.
+# Per request, because hashes take space in the entry and time on the event loop. Without hashes, a key guard
+# is still safe but may refuse more writes.
 KEY_HASHES_MAX: Final = 8_192
+_KEYLESS_POSITIONS_MAX: Final = 1_000
+
+
+class MissingKeys(BadBatch):
+    """A batch for a compacted topic has records without a key, at `positions`."""
+
+    def __init__(self, topic: str, keys: Sequence[bytes | None]) -> None:
+        super().__init__(f"topic {topic} is compacted: every record needs a key")
+        self.positions = [at for at, key in enumerate(keys) if key is None][:_KEYLESS_POSITIONS_MAX]
 
 
 @dataclass(slots=True)
 class AppendRequest:
-    """One append, and the body that travels beside it."""
+    """One validated batch and the partition to append it to."""
 
     topic: Topic
     partition: int
     header: batch_pb2.BatchHeader
     packed_header: bytes  # serialized
     body: bytes
+    is_compressed: bool
+    requires_keys: bool
+    expected_end: int | None = None  # append only if this is the partition's next offset
     key_hashes: tuple[int, ...] = ()
     key_id: int = 0  # of the encryption key that the hashes were made with
 
+    @classmethod
+    def checked(
+        cls,
+        topic: Topic,
+        partition: int,
+        header: batch_pb2.BatchHeader,
+        body: bytes,
+        limits: Limits,
+        *,
+        is_compressed: bool,
+        requires_keys: bool = False,
+    ) -> AppendRequest:
+        """Apply the limits that need no decoding. Raises Refusal, BatchError."""
+        packed = header.SerializeToString()
+        if len(packed) > _HEADER_BYTES_MAX:
+            raise Refusal(Reason.BAD_BATCH, f"header: at most {_HEADER_BYTES_MAX} bytes, got {len(packed)}")
+        # If the body is larger than `count` records of the maximum size, one of its records is too large.
+        largest = header.count * (limits.record_bytes + _RECORD_OVERHEAD_BYTES)
+        if header.body_size > largest and not is_compressed:
+            raise BatchTooLarge(
+                f"record: at most {limits.record_bytes} bytes, but a batch of {header.count}"
+                f" has {header.body_size} bytes; see limits.record_bytes"
+            )
+        return cls(topic, partition, header, packed, body, is_compressed, requires_keys)
+
+    @classmethod
+    def of_native(
+        cls, batch: service_pb2.TopicBatch, caller: Caller, raft_group: RaftGroup, limits: Limits
+    ) -> AppendRequest:
+        """Run steps 1 and 2 for a batch from gRPC or the fast wire. Raises Refusal, BatchError."""
+        partition = batch.partition
+        topic = writable_topic(caller, raft_group, batch.topic, partition)
+        header, body = batch.header, batch.body  # protobuf copies the body on each access
+        check_batch_header(header, body, max_batch_bytes=limits.batch_bytes)
+        is_compressed = header.codec != batch_pb2.CODEC_NONE
+        append = cls.checked(topic, partition, header, body, limits, is_compressed=is_compressed)
+        if batch.HasField("expected_end"):
+            append.expected_end = batch.expected_end
+        return append
+
+    def needs_contents(self, caller: Caller) -> bool:
+        """Return True if the batch must pass `check_contents` before it is proposed."""
+        return self.topic.settings.key_guards or self._must_decode() or is_restricted_in(caller, self.topic)
+
+    def _must_decode(self) -> bool:
+        return self.requires_keys or self._may_be_too_large() or self._lacks_last_timestamp()
+
+    def _may_be_too_large(self) -> bool:
+        limit = self.topic.settings.max_record_bytes
+        return limit > 0 and (self.is_compressed or self.header.body_size > limit)
+
+    def _lacks_last_timestamp(self) -> bool:
+        """Some Kafka clients omit the largest timestamp, which lookups by time need."""
+        header = self.header
+        return header.encoding == ENCODING_KAFKA and header.last_timestamp_ms < header.first_timestamp_ms
+
+    async def check_contents(
+        self, caller: Caller, raft_group: RaftGroup, budget: YieldBudget, request_records: int
+    ) -> None:
+        """Decode and check the records if necessary. Raises Refusal, BatchError, KeyMissing.
+
+        `request_records`: how many records of the whole request count against KEY_HASHES_MAX.
+        """
+        header, settings = self.header, self.topic.settings
+        if is_restricted_in(caller, self.topic):
+            await require_job_topics(caller, [self], budget)
+        needs_hashes = settings.key_guards and request_records <= KEY_HASHES_MAX
+        if not (needs_hashes or self._must_decode()):
+            return
+        contents = await self._decode(raft_group, budget)
+        if self._may_be_too_large():
+            await contents.check_record_sizes(settings.max_record_bytes)
+        if self.requires_keys or needs_hashes:
+            keys = contents.batch.keys(0, header.count) or [None] * header.count
+            if self.requires_keys and None in keys:
+                raise MissingKeys(self.topic.name, keys)
+            if needs_hashes:
+                await budget.spend(header.count * _HASH_US)
+                encryption = raft_group.encryption
+                self.key_id, self.key_hashes = encryption.key_id, encryption.hashes(keys)
+
+    async def _decode(self, raft_group: RaftGroup, budget: YieldBudget) -> BatchContents:
+        header = self.header
+        if header.encoding != ENCODING_KAFKA:
+            return await BatchContents.of(header, self.body, budget)
+        # Kafka records are decoded one by one in Python, which is too slow for the event loop.
+        loop = asyncio.get_running_loop()
+        parsed = await loop.run_in_executor(raft_group.executor, ParsedBatch, header, self.body)
+        header.last_timestamp_ms = header.first_timestamp_ms + max(parsed.body.timestamp_deltas)
+        self.packed_header = header.SerializeToString()
+        return BatchContents(parsed, budget)
+
     def operation(self, raft_group: RaftGroup) -> entry_pb2.Operation:
-        """Return the operation, for a command with others."""
+        """Return the append operation, for a command with several operations."""
         operation = entry_pb2.Operation()
         append = operation.append
         append.topic_id = self.topic.topic_id
@@ -58,87 +175,48 @@ class AppendRequest:
             append.key_hashes.extend(self.key_hashes)
         return operation
 
-    @classmethod
-    def unopened(
-        cls, batch: service_pb2.TopicBatch, call: Call, raft_group: RaftGroup, limits: Limits
-    ) -> AppendRequest:
-        """Check a batch without decoding it, and that its topic exists. Raises Refusal, BatchError.
-
-        That is all there is to check unless `needs_contents`.
-        """
-        caller, name = call.caller, batch.topic
-        require_topic(caller, raft_group.machine, name)
-        require_changeable(caller, raft_group.machine, name)
-        topic, partition = raft_group.reader.topic(name), batch.partition
-        if partition >= len(topic.partitions):
-            raise Refusal.of(unknown_partition(topic, partition))
-        header = batch.header
-        body = batch.body  # protobuf makes the bytes object here: ask once
-        check_batch_header(header, body, max_batch_bytes=limits.batch_bytes)
-        packed = header.SerializeToString()
-        _check_sizes(header, len(packed), limits.record_bytes)
-        return cls(topic, partition, header, packed, body)
-
-    def needs_contents(self, call: Call) -> bool:
-        """Do the checks have to decode the batch? Then use `of`."""
-        settings = self.topic.settings
-        if settings.key_guards or (settings.max_record_bytes and self._may_be_too_large):
-            return True
-        return is_restricted_in(call.caller, self.topic)
-
-    @property
-    def _may_be_too_large(self) -> bool:
-        limit, header = self.topic.settings.max_record_bytes, self.header
-        return bool(limit) and (header.codec != batch_pb2.CODEC_NONE or header.body_size > limit)
-
-    @classmethod
-    async def of(
-        cls,
-        batch: service_pb2.TopicBatch,
-        call: Call,
-        raft_group: RaftGroup,
-        limits: Limits,
-        slices: Slices,
-        records: int,
-    ) -> AppendRequest:
-        """Check a batch completely. Raises Refusal, BatchError, KeyMissing.
-
-        `slices`: of the request. `records`: its guarded_records().
-        """
-        request = cls.unopened(batch, call, raft_group, limits)
-        header = request.header
-        await slices.spend(_BATCH_US)
-        if is_restricted_in(call.caller, request.topic):
-            await require_job_topics(call.caller, [batch], slices)
-        settings, may_be_too_large = request.topic.settings, request._may_be_too_large
-        needs_hashes = settings.key_guards and max(records, header.count) <= KEY_HASHES_MAX
-        if may_be_too_large or needs_hashes:
-            contents = await BatchContents.of(header, request.body, slices)
-            if may_be_too_large:
-                await contents.check_record_sizes(settings.max_record_bytes)
-            if needs_hashes:
-                await slices.spend(header.count * _HASH_US)
-                request.key_id = raft_group.encryption.key_id
-                keys = contents.batch.keys(0, header.count)
-                request.key_hashes = raft_group.encryption.hashes(keys or [None] * header.count)
-        return request
+    def proposal(self, raft_group: RaftGroup, owner: str) -> Proposal:
+        """Return the proposal of a command that appends only this batch. Raises Refusal, KeyMissing."""
+        topic_id, expected_end = self.topic.topic_id, self.expected_end
+        if expected_end is None and not self.key_hashes:  # needs no feature level
+            body = raft_group.encryption.encrypt(self.header, self.body)
+            header = self.packed_header
+            if body is not self.body:  # encryption changed the header; a retry parses the request again
+                header = self.header.SerializeToString()
+            fragment = append_fragment(topic_id, self.partition, header)
+            return Proposal(fragment, (body,), owner=owner, only_appends=True)
+        operations = [self.operation(raft_group)]
+        if expected_end is not None:
+            end = entry_pb2.EndGuard(topic_id=topic_id, partition=self.partition, next_offset=expected_end)
+            operations.insert(0, entry_pb2.Operation(guard=entry_pb2.Guard(end=end)))
+        return proposal_of(raft_group, operations, (self.body,), owner=owner)
 
 
-def guarded_records(batches: Iterable[service_pb2.TopicBatch], raft_group: RaftGroup) -> int:
-    """Return how many records of a request go to topics with key guards."""
-    named = raft_group.machine.topics.named
-    return sum(
-        each.header.count for each in batches if (topic := named(each.topic)) and topic.settings.key_guards
-    )
+def writable_topic(caller: Caller, raft_group: RaftGroup, name: str, partition: int) -> Topic:
+    """Return the topic if the partition exists and the caller may write to it. Raises Refusal."""
+    require_topic(caller, raft_group.machine, name)
+    require_changeable(caller, raft_group.machine, name)
+    topic = raft_group.reader.topic(name)
+    if not 0 <= partition < len(topic.partitions):
+        raise Refusal.of(unknown_partition(topic, partition))
+    return topic
 
 
-def _check_sizes(header: batch_pb2.BatchHeader, size: int, record_bytes: int) -> None:
-    if size > _HEADER_BYTES_MAX:
-        raise Refusal(Reason.BAD_BATCH, f"header: at most {_HEADER_BYTES_MAX} bytes, got {size}")
-    # Nothing here decodes the body, but a body longer than all its records may be has one that is.
-    longest = header.count * (record_bytes + _RECORD_OVERHEAD_BYTES)
-    if header.body_size > longest and header.codec == batch_pb2.CODEC_NONE:
-        raise BatchTooLarge(
-            f"record: at most {record_bytes} bytes, but {header.count} take {header.body_size} bytes;"
-            " see limits.record_bytes"
-        )
+async def check_all_contents(
+    appends: list[AppendRequest | Exception], caller: Caller, raft_group: RaftGroup, budget: YieldBudget
+) -> None:
+    """Run step 3 for the batches of one request. A batch that fails is replaced by its error."""
+    unchecked = {
+        position: each
+        for position, each in enumerate(appends)
+        if isinstance(each, AppendRequest) and each.needs_contents(caller)
+    }
+    if not unchecked:
+        return
+    guarded = sum(each.header.count for each in unchecked.values() if each.topic.settings.key_guards)
+    for position, append in unchecked.items():
+        try:
+            await append.check_contents(caller, raft_group, budget, guarded)
+        except Exception as error:  # noqa: BLE001 - each batch has its own outcome
+            appends[position] = error
+        await budget.spend(BATCH_US)

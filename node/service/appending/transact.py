@@ -14,13 +14,13 @@ from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
-from quorumlog.node.service.appending.append_request import AppendRequest
+from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.keeper import group_of
 from quorumlog.node.service.group.queue.settler import Where
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.node.service.rights import hiding_names, require_topic
-from quorumlog.node.service.slices import Slices
 from quorumlog.node.service.throttle import WRITING, Throttle
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
@@ -59,8 +59,8 @@ class TransactService:
         if self._throttle.is_active:
             await self._throttle.allow(call.owner, WRITING, request.ByteSize())
         records = sum(batch.header.count for batch in request.batches)
-        slices = Slices()
-        appends = [await self._append(request, batch, call, slices, records) for batch in request.batches]
+        budget = YieldBudget()
+        appends = [await self._append(request, batch, call, budget, records) for batch in request.batches]
         guards = [self._guard(guard, call) for guard in request.guards]
         transaction = entry_pb2.Transaction(
             producer_id=request.producer_id,
@@ -90,7 +90,7 @@ class TransactService:
         request: service_pb2.TransactRequest,
         batch: service_pb2.TopicBatch,
         call: Call,
-        slices: Slices,
+        budget: YieldBudget,
         records: int,
     ) -> AppendRequest:
         header = batch.header
@@ -98,7 +98,10 @@ class TransactService:
             raise Refusal(Reason.BAD_REQUEST, "batches: each is of the producer that makes the transaction")
         if batch.HasField("expected_end"):
             raise Refusal(Reason.BAD_REQUEST, "batches: in a transaction a guard has the expected end")
-        return await AppendRequest.of(batch, call, self._raft_group, self._limits, slices, records)
+        append = AppendRequest.of_native(batch, call.caller, self._raft_group, self._limits)
+        await budget.spend(BATCH_US)
+        await append.check_contents(call.caller, self._raft_group, budget, records)
+        return append
 
     def _guard(self, guard: service_pb2.TransactGuard, call: Call) -> entry_pb2.Guard:
         call.caller.require(guard.topic)

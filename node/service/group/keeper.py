@@ -17,11 +17,11 @@ from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.signal import Signal
+from quorumlog.node.raft_group.yield_budget import sliced, yield_now
 from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator, LeaseClock
 from quorumlog.node.service.group.expiry import expired, unused_names
 from quorumlog.node.service.group.queue.keeper import QueueKeeper
 from quorumlog.node.service.group.readers import Readers
-from quorumlog.node.service.slices import sliced
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
@@ -214,7 +214,7 @@ class GroupKeeper:
         try:
             operation = self._coordinator.decide(group_id, now_s)
             if operation is None:
-                await asyncio.sleep(0)
+                await yield_now()
             elif await self._add_start_offsets(operation.assign_partitions):
                 await run_alone(self._raft_group, operation, PROPOSAL_S)
                 if sum(len(each.partitions) for each in operation.assign_partitions.topics) >= MOVES_MAX:
@@ -243,7 +243,7 @@ class GroupKeeper:
 
     async def _offset_at(self, topic_id: int, partition: int, time_ms: int) -> int:
         """If a file is corrupt, start at 0: the group must not skip records."""
-        await asyncio.sleep(0)
+        await yield_now()
         if (topic := self._machine.topics.with_id(topic_id)) is None:
             return 0
         try:

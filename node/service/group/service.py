@@ -16,10 +16,10 @@ from quorumlog.node.raft_group.proposals import run_alone, run_together
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import raft_index_after, token_at
+from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
 from quorumlog.node.service.rights import hiding_names, require_queue_topics, sees_topic
-from quorumlog.node.service.slices import Slices
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT
@@ -143,7 +143,7 @@ class GroupService:
             for name in ("uuid", "metadata", "assignment"):  # who knows the uuid can speak as this member
                 described.ClearField(name)
             response.members.append(described)
-        slices, most = Slices(), group.settings.max_attempts or MAX_ATTEMPTS
+        budget, most = YieldBudget(), group.settings.max_attempts or MAX_ATTEMPTS
         is_ordered = group.kind == entry_pb2.GROUP_ORDERED
         stops = group.settings.on_gap == entry_pb2.GAP_STOP
         for topic, ownership, bounds in self._copied_topics(group, set(request.topics)):
@@ -156,7 +156,7 @@ class GroupService:
                     each.offset = start
                 if each.HasField("offset") or not group.is_classic:  # as Group.lag
                     each.waiting_since_ms = await self._appended_ms(topic, each)
-                await slices.spend(_DESCRIBE_US)
+                await budget.spend(_DESCRIBE_US)
         _hide_topics(response, call.caller)
         return response.SerializeToString()
 
@@ -166,10 +166,10 @@ class GroupService:
         request = parse(pb.ListGroupsRequest, raw)
         await self._fresh(request, call)
         response = pb.ListGroupsResponse(token=token_at(self._machine, self._machine.applied_index))
-        slices = Slices()
+        budget = YieldBudget()
         for group in sorted(self._machine.groups, key=lambda each: each.name):
             if call.caller.sees_group(group.name):
-                await slices.spend(_DESCRIBE_US + group.partition_count)
+                await budget.spend(_DESCRIBE_US + group.partition_count)
                 if self._machine.groups.named(group.name) is not group:  # deleted meanwhile
                     continue
                 topics = filter(None, map(self._machine.topics.with_id, group.topics))
@@ -211,12 +211,12 @@ class GroupService:
     async def _with_ids(
         self, offsets: Sequence[service_pb2.GroupOffset]
     ) -> Sequence[service_pb2.GroupOffset]:
-        slices, found = Slices(), []
+        budget, found = YieldBudget(), []
         for each in offsets:
             place = self._raft_group.reader.place(each.topic, each.partition, each.topic_id)
             each.topic_id = place.topic.topic_id
             found.append(each)
-            await slices.spend(_OFFSET_US)
+            await budget.spend(_OFFSET_US)
         return found
 
     def _named(self, name: str) -> Group:

@@ -14,6 +14,7 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.group.queue.settler import Where
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import (
@@ -57,7 +58,7 @@ class DeadLetters:
             reason=reason,
         )
         async with self._reading:
-            await asyncio.sleep(0)
+            await yield_now()
             record = await self._read(place, offset, headers)
         try:
             append, body = _append(target, place.number, record)

@@ -10,12 +10,12 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
 from quorumlog.node.service.group.queue.keeper import QueueKeeper
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
 from quorumlog.node.service.rights import sees_topic
-from quorumlog.node.service.slices import Slices
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -90,7 +90,7 @@ class QueueInspection:
         dispatcher, now_s = found
         response = pb.InspectQueueResponse(token=token_at(self._machine, self._machine.applied_index))
         most = min(request.max_records or _RECORDS_MAX, _RECORDS_MAX)
-        slices = Slices()
+        budget = YieldBudget()
         topics = filter(None, map(self._machine.topics.with_id, group.topics))
         for topic in sorted(topics, key=lambda topic: topic.name):
             for number in range(len(topic.partitions)) if sees_topic(caller, topic.name) else ():
@@ -100,7 +100,7 @@ class QueueInspection:
                 if partition is not None:
                     described = _partition_of(dispatcher, topic, number, partition, now_s, most)
                     response.partitions.append(described)
-                    await slices.spend(_PARTITION_US + _RECORD_US * len(described.records))
+                    await budget.spend(_PARTITION_US + _RECORD_US * len(described.records))
         return response
 
 

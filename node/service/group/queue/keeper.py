@@ -18,6 +18,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place as TopicPlace
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
+from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.group.assignors import Place
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.node.service.group.queue.dead_letters import DeadLetters
@@ -27,7 +28,6 @@ from quorumlog.node.service.group.queue.lanes import Lanes
 from quorumlog.node.service.group.queue.queue_partition import Range
 from quorumlog.node.service.group.queue.settler import Settler, Where
 from quorumlog.node.service.group.readers import Readers
-from quorumlog.node.service.slices import Slices
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
@@ -187,10 +187,10 @@ class QueueKeeper:
         lanes = Lanes(self._raft_group, self.settler, self._do)
         self._machine.groups.settles = []
         try:
-            slices = Slices()
+            budget = YieldBudget()
             for group in self._machine.groups.active():
                 self._follow(group.group_id, clock())
-                await slices.spend(_LOOK_US + 5 * group.partition_count)
+                await budget.spend(_LOOK_US + 5 * group.partition_count)
             while True:
                 seen = self._awake.count
                 await self._look(clock, lanes)
@@ -209,14 +209,14 @@ class QueueKeeper:
 
     async def _look(self, clock: LeaseClock, lanes: Lanes) -> None:
         """Serve the queues that are due, and from time to time all that are not idle."""
-        now_s, slices = clock(), Slices()
+        now_s, budget = clock(), YieldBudget()
         expires, settles = now_s >= self._expires_s, now_s >= self._overdue_s
         self._expires_s = now_s + _EXPIRE_S if expires else self._expires_s
         self._overdue_s = now_s + _LOOK_S if settles else self._overdue_s
         if expires or settles:
             self._due |= {group_id: 0.0 for group_id, each in self._dispatchers.items() if not each.is_idle}
         for group_id in [group_id for group_id, at_s in self._due.items() if at_s <= now_s]:
-            await slices.spend(_LOOK_US)
+            await budget.spend(_LOOK_US)
             del self._due[group_id]
             dispatcher, now_s = self._dispatchers.get(group_id), clock()
             if dispatcher is None:
