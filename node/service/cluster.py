@@ -86,7 +86,7 @@ class ClusterService:
         self._figures = figures
         self._config = config
         self._look_for = look_for
-        self._newcomer = "", 0.0  # the node that was added last through this one, and when
+        self._newcomer = "", 0, 0.0  # the node that this leader added last, in which term, and when
 
     @handles(Method.STATUS)
     async def status(self, raw: bytes, call: Call) -> bytes:
@@ -114,11 +114,15 @@ class ClusterService:
                 if why:
                     problem = f"{node_id} is no member: the leader does not reach it at {address}: {why}"
                     raise Refusal(Reason.MEMBERSHIP_REFUSED, f"{problem}; start it first")
-                self._newcomer = node_id, time.monotonic()
+                self._newcomer = node_id, self._consensus.term, time.monotonic()
+            term = self._consensus.term
             try:
                 return self._members(await self._consensus.add_member(node_id, address, left_s / 2))
-            except OutcomeUnknown:
-                if not self._is_stranger(node_id):
+            except OutcomeUnknown as error:
+                if self._consensus.term != term or not self._consensus.is_leader:
+                    problem = f"the leader changed while {node_id} was being added; repeat the request"
+                    raise OutcomeUnknown(problem) from error
+                if not self._never_connected(node_id):
                     raise
             await self._consensus.remove_member(node_id, left_s / 4)
             problem = f"{node_id} is no member: {address} is not its peer port, or it refuses the leader"
@@ -127,11 +131,14 @@ class ClusterService:
         timeout_s = _seconds(request.timeout_ms, _CHANGE_S, _CHANGE_S_MAX)
         return await self._router.submit(Method.ADD_MEMBER, raw, call, apply, timeout_s)
 
-    def _is_stranger(self, node_id: str) -> bool:
+    def _never_connected(self, node_id: str) -> bool:
         """Return True if the node that was added last is late, and never had a session with this leader."""
-        added, added_s = self._newcomer
+        added, term, added_s = self._newcomer
         peer = self._consensus.peers.get(node_id)
-        is_late = added == node_id and time.monotonic() - added_s >= _SESSION_S
+        is_late = (added, term) == (
+            node_id,
+            self._consensus.term,
+        ) and time.monotonic() - added_s >= _SESSION_S
         return is_late and peer is not None and peer.client_address is None
 
     @handles(Method.REMOVE_MEMBER)

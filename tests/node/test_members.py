@@ -71,6 +71,26 @@ async def test_what_listens_and_is_no_peer_is_taken_out_again(
     assert list(leader.engine.members) == ["n1", "n2"]
 
 
+async def test_a_change_of_leader_is_not_blamed_on_the_new_node(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader, _ = pair
+    leader.engine.newcomers_are_silent = True
+    add_member = leader.engine.add_member
+
+    async def add_across_an_election(node_id: str, address: str, timeout_s: float) -> int:
+        leader.engine.lead()
+        return await add_member(node_id, address, timeout_s)
+
+    monkeypatch.setattr(leader.engine, "add_member", add_across_an_election)
+    monkeypatch.setattr(cluster_service, "_SESSION_S", 0.0)
+    request = service_pb2.AddMemberRequest(node_id="n3", peer_address="h:9651")
+    _, reason, message = await refusal(leader.cluster.AddMember(request, timeout=TIMEOUT_S))
+    assert reason == "OUTCOME_UNKNOWN"
+    assert "the leader changed while n3 was being added" in message
+    assert list(leader.engine.members) == ["n1", "n2", "n3"]
+
+
 async def test_a_port_is_tried_until_a_process_listens() -> None:
     (port,) = free_ports(1)
     assert "within 0.0 s" in await reachability.why_unreachable(f"127.0.0.1:{port}", 0.01)
