@@ -30,6 +30,7 @@ from quorumlog.proto.reason import Reason
 # Of one group; those with the highest lag are shown.
 TOPICS_MAX: Final = 20
 PARTITIONS_MAX: Final = 100
+_KINDS: Final = {entry_pb2.GROUP_QUEUE: "queue", entry_pb2.GROUP_CLASSIC: "kafka"}
 
 Json = dict[str, Any]
 
@@ -41,6 +42,7 @@ class GroupViews:
         self._machine = raft_group.machine
         self._service = services.groups
         self._queues = services.queues
+        self._classic = services.classic
         self._history = history
 
     @property
@@ -97,7 +99,7 @@ class GroupViews:
             "events": [
                 {field: getattr(each, field) for field in ("time_ms", "kind", "member", "topic", "reason")}
                 for each in reversed(described.events)
-                if not each.topic or viewer.sees(each.topic)
+                if not each.topic or (viewer.sees(each.topic) and not each.topic.startswith(PREFIX))
             ],
             "history": self._history.of_group(group.group_id),
         }
@@ -110,17 +112,27 @@ class GroupViews:
         return service_pb2.DescribeGroupResponse.FromString(raw)
 
     async def _summary(self, group: Group, viewer: Caller) -> Json:
-        lag = 0
+        lag = partitions = unknown = 0
+        is_moving = False
         topics: list[Json] = []
         async for topic, lags in lags_of(self._machine, group):
             lag += sum(lags)
-            if not topic.name.startswith(PREFIX) and viewer.sees(topic.name):
+            if topic.name.startswith(PREFIX):
+                continue
+            ownership = group.topics[topic.topic_id]
+            partitions += len(lags)
+            unknown += ownership.offsets.count(0) if group.is_classic else 0
+            is_moving = is_moving or any(ownership.pending)
+            if viewer.sees(topic.name):
                 topics.append({"name": topic.name, "lag": sum(lags), "highest": max(lags)})
         summary = {
             "name": group.name,
             "members": len(group.members),
-            "partitions": group.partition_count,
+            "kind": _KINDS.get(group.kind, "ordered"),
+            "state": self._state(group, is_moving=is_moving),
+            "partitions": partitions,
             "lag": lag,
+            "partitions_without_lag": unknown,
             "topics": heapq.nlargest(TOPICS_MAX, topics, key=lambda each: each["lag"]),
         }
         if group.kind == entry_pb2.GROUP_QUEUE:
@@ -129,8 +141,20 @@ class GroupViews:
                 "dead": sum(each.dead for each in group.topics.values()),
                 "expired": sum(each.expired for each in group.topics.values()),
                 **(totals._asdict() if totals is not None else {}),
+                "paused": bool(group.settings.paused_for_ms),
+                "pause_reason": group.settings.pause_reason,
             }
         return summary
+
+    def _state(self, group: Group, *, is_moving: bool) -> str:
+        if group.kind == entry_pb2.GROUP_QUEUE and group.settings.paused_for_ms:
+            return "paused"
+        if is_moving or self._classic.is_rebalancing(group.name):
+            return "rebalancing"
+        if not group.members:
+            return "empty"
+        # Only the leader sees the rebalances of Kafka consumers.
+        return "active" if group.is_classic and not self._classic.is_ready else "stable"
 
 
 def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str], is_classic: bool) -> Json:
@@ -142,6 +166,7 @@ def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str], is_c
         "offset": offset,
         "end": each.end,
         "lag": 0 if is_classic and offset is None else lag,  # as Group.lag
+        "has_lag": not is_classic or offset is not None,
         "waiting_since_ms": each.waiting_since_ms,
         "member": labels.get(each.member_id, ""),
     }

@@ -8,8 +8,9 @@ more, nor give an existing one the properties that are tested here.
 from __future__ import annotations
 
 from quorumlog.node.machine.context import STAMP_BITS
+from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
-from quorumlog.proto.delays import PARTITIONS, PREFIX
+from quorumlog.proto.delays import PARTITIONS, PREFIX, READY
 from quorumlog.proto.identity import AUDIT_TOPIC
 
 
@@ -25,6 +26,12 @@ def queue_id_of(topic: Topic) -> int | None:
         return None
     # Both ids derive from Raft indexes, and a queue is created before its topic.
     return int(number) if 0 < int(number) >> STAMP_BITS < topic.topic_id else None
+
+
+def visible_lag(group: Group, topic: Topic) -> list[int]:
+    """Return a group's lag by partition, without the partitions in which delayed jobs wait."""
+    lags = group.lag(topic)
+    return lags if queue_id_of(topic) is None else [lags[READY]]
 
 
 def is_user_topic(topic: Topic | None) -> bool:

@@ -493,6 +493,8 @@ def test_the_cli_the_web_page_and_the_metrics_show_a_kafka_group(scene):
     address = scene.cluster.http_address(scene.cluster.wait_leader())
     view = fetch(address, f"/group?name={GROUP}").json
     assert (view["members"], view["partitions"], view["lag"]) == (1, 4, 3)
+    assert (view["kind"], view["state"], view["partitions_without_lag"]) == ("kafka", "stable", 3)
+    assert [each["partition"] for each in view["positions"] if each["has_lag"]] == [0]
     assert {each["member"] for each in view["positions"]} == {"billing@127.0.0.1"}
     metrics = fetch(address, "/metrics").text
     assert re.search(rf'group_members{{.*group="{GROUP}".*}} 1\b', metrics)

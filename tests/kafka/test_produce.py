@@ -92,7 +92,7 @@ def test_max_message_bytes_is_of_the_whole_batch(wire):
     assert wire.produce("small", batch(b"a", b"bb")).error_code == ErrorCode.message_too_large
     wire.create("large", configs={"max.message.bytes": str(8 << 20)})
     assert wire.produce("large", batch(*[bytes(1 << 20)] * 7)).error_code == ErrorCode.none
-    assert values_of(wire.fetch("large")) == [bytes(7 << 20)]
+    assert values_of(wire.fetch("large")) == [bytes(1 << 20)] * 7
 
 
 def test_max_record_bytes_is_of_a_decompressed_record(quorumlog_kafka, wire):

@@ -216,8 +216,11 @@ async def test_groups_are_listed_with_their_lag(web: LocalNode) -> None:
         {
             "name": "billing",
             "members": 0,
+            "kind": "ordered",
+            "state": "empty",
             "partitions": 2,
             "lag": 1,
+            "partitions_without_lag": 0,
             "topics": [{"name": "orders", "lag": 1, "highest": 1}],
         }
     ]

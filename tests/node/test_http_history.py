@@ -159,3 +159,17 @@ async def test_a_follower_shows_the_reads_and_queues_of_the_leader(
     await follower.http._history.sample(10)
     queue = (await ask(follower, "/group?name=mailer"))["queue"]
     assert queue["ready"] + queue["delayed"] + queue["in_flight"] == 10
+
+
+async def test_the_partitions_of_delayed_jobs_are_not_counted(node: LocalNode) -> None:
+    await node.create("mails")
+    async with AsyncClient(node.address) as client:
+        async with client.queue("mails", group="mailer") as queue:
+            await queue.send(b"later", delay="1h")
+            await queue.send(b"now")
+            await (await queue.next_job()).ack()
+        (listed,) = await client.list_groups()
+    shown = await ask(node, "/group?name=mailer")
+    assert (listed.partitions, listed.lag) == (shown["partitions"], shown["lag"]) == (1, 0)
+    assert shown["queue"]["delayed"] == 1
+    assert "_later" not in str(shown)

@@ -7,6 +7,7 @@ look like is left beside the test's other files, `*.png`.
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
@@ -117,7 +118,7 @@ async def test_every_view(visit: Visit, pair: tuple[LocalNode, LocalNode], size:
     async with AsyncClient(leader.address) as client:
         await client.commit_offsets(NASTY, {("orders", 0): 1})
     tab = await visit(leader, size=size)
-    await tab.shows("all well", "/ test", "orders", NASTY, "n1 leads in term 2", "Mean latency")
+    await tab.shows("healthy", "/ test", "orders", NASTY, "n1 leads in term 2", "Mean latency")
     assert await tab.ask("document.documentElement.dataset.theme") == ("dark" if size[0] < 600 else "light")
     await tab.is_sound("overview")
     await tab.click("td a", "orders")
@@ -186,6 +187,46 @@ async def test_a_long_list_is_paged_sorted_and_filtered(
     await tab.shows("8 of 8", "many-57")
 
 
+async def test_a_paused_queue_without_a_worker(visit: Visit, pair: tuple[LocalNode, LocalNode]) -> None:
+    leader, _ = pair
+    async with AsyncClient(leader.address) as client:
+        await client.queue("orders", group="mailer").send(b"later", delay="1h")
+        await client.pause_group("mailer", reason="maintenance")
+        described = await client.describe_group("mailer")
+    assert described.queue is not None
+    assert (described.queue.delayed, described.partitions) == (1, ())
+    tab = await visit(leader, "#group=mailer")
+    await tab.shows("This queue is paused: maintenance", "Delayed\n1", "Ready\nunknown", "Kind\nqueue")
+    await tab.is_sound("queue")
+
+
+@pytest.mark.parametrize(
+    ("name", "quoted"), [("plain", "plain"), ("it's $HOME *", r"'it'\''s $HOME *'"), ("-x", "-- -x")]
+)
+async def test_commands_are_quoted_for_the_shell(
+    visit: Visit, pair: tuple[LocalNode, LocalNode], name: str, quoted: str
+) -> None:
+    leader, _ = pair
+    async with AsyncClient(leader.address) as client:
+        await client.commit_offsets(name, {("orders", 0): 1})
+    tab = await visit(leader, "#groups")
+    await tab.click("td a", name)
+    await tab.shows("Reset offsets")
+    shown = await tab.ask("document.querySelector('pre.command').textContent")
+    assert shown == f"quorumlog group seek --to start {quoted}"
+    await tab.click("td a", "orders")
+    await tab.shows("quorumlog produce orders VALUE", "quorumlog topic alter -c KEY=VALUE orders")
+
+
+async def test_json_escapes_are_shown_as_text(visit: Visit, pair: tuple[LocalNode, LocalNode]) -> None:
+    leader, _ = pair
+    value = json.dumps({"city": "Zürich 🎉", "path": "\\u00fc", "hidden": "\u202e"})
+    await leader.produce(batch_of("orders", [value.encode()]))
+    tab = await visit(leader, "#topic=orders")
+    await tab.click("summary", "Zürich 🎉")
+    await tab.shows('{\n  "city": "Zürich 🎉",\n  "path": "\\\\u00fc",\n  "hidden": "\\u202e"\n}')
+
+
 async def test_without_a_leader_the_page_says_so(visit: Visit, pair: tuple[LocalNode, LocalNode]) -> None:
     _, follower = pair
     follower.engine.lose_leader()
@@ -198,6 +239,6 @@ async def test_without_a_leader_the_page_says_so(visit: Visit, pair: tuple[Local
 async def test_the_page_says_when_its_node_is_gone(visit: Visit, pair: tuple[LocalNode, LocalNode]) -> None:
     leader, _ = pair
     tab = await visit(leader)
-    await tab.shows("all well", "orders")
+    await tab.shows("healthy", "orders")
     await leader.stop()
-    await tab.shows("This node does not answer", "orders")
+    await tab.shows("This node is not responding", "orders")

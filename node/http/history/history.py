@@ -19,6 +19,7 @@ from quorumlog.node.machine.group.groups import LEVEL_3_GROUPS
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reserved_topics import visible_lag
 from quorumlog.node.raft_group.yield_budget import paced
 
 logger = logging.getLogger(__name__)
@@ -120,4 +121,4 @@ async def lags_of(machine: LogMachine, group: Group) -> AsyncIterator[tuple[Topi
     async for topic_id in paced(group.topics):
         topic = machine.topics.with_id(topic_id)
         if topic is not None and topic_id in group.topics and machine.groups.named(group.name) is group:
-            yield topic, group.lag(topic)
+            yield topic, visible_lag(group, topic)

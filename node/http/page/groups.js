@@ -5,15 +5,24 @@ import { charts } from "./chart.js";
 import { make, update } from "./dom.js";
 import { eventList } from "./events.js";
 import { brief, count, date, span } from "./format.js";
-import { empty, figures, heading, link, listView, pill, table, topicLink } from "./parts.js";
+import { command, empty, figures, heading, link, listView, pill, table, topicLink } from "./parts.js";
+
+const state = (group) => pill(group.state, { paused: "warn", rebalancing: "warn", stable: "good" }[group.state]);
+
+/** A Kafka group has no lag where it has not committed, and a queue has no topics before its first worker. */
+function lagOf({ lag, partitions, partitions_without_lag, queue }) {
+  if (!partitions_without_lag && !(queue && !partitions)) return brief(lag);
+  return lag ? "≥ " + brief(lag) : "unknown";
+}
 
 export const GROUP_COLUMNS = [
   { title: "Name", sort: "name", look: "text", cell: (group) => link({ group: group.name }, group.name) },
-  { title: "Kind", look: "text", cell: (group) => group.queue ? "queue" : "group" },
+  { title: "Kind", look: "text.wide", cell: (group) => group.kind },
+  { title: "State", look: "text", cell: state },
   { title: "Topics", look: "text.wide", cell: (group) => group.topics.map(({ name }, at) => [at > 0 && ", ", topicLink(name)]) },
   { title: "Dead letters", look: "wide", cell: (group) => group.queue ? brief(group.queue.dead) : "–" },
   { title: "Members", sort: "members", cell: (group) => !group.members && group.lag ? pill("none", "warn") : count(group.members) },
-  { title: "Lag", sort: "lag", cell: (group) => brief(group.lag) },
+  { title: "Lag", sort: "lag", cell: lagOf },
 ];
 
 const nextRecord = ({ topic, partition, offset }) => link({ topic, partition, offset, order: "oldest" }, count(offset));
@@ -22,7 +31,7 @@ const POSITIONS = [
   { title: "Member", look: "text.wide", cell: (each) => each.member || "–" },
   { title: "Offset", cell: (each) => each.offset === null ? "–" : nextRecord(each) },
   { title: "End", look: "wide", cell: (each) => count(each.end) },
-  { title: "Lag", cell: (each) => count(each.lag) },
+  { title: "Lag", cell: (each) => each.has_lag ? count(each.lag) : "unknown" },
   { title: "Waiting", cell: (each) => each.waiting_since_ms ? span(Date.now() - each.waiting_since_ms) : "–" },
 ];
 const MEMBERS = [
@@ -34,12 +43,15 @@ const JOBS = { ready: "Ready", in_flight: "In flight", delayed: "Delayed", dead:
 
 export const groupsView = (at, refreshNow) => listView("groups", "Groups and queues", GROUP_COLUMNS, at, refreshNow);
 
-function summary({ lag, members, partitions, queue, dead_letters }) {
-  const rest = !queue ? [["Partitions", count(partitions)]] :
-    Object.entries(JOBS).map(([name, title]) => [title, name in queue ? brief(queue[name]) : "–"]);
+function summary(group) {
+  const { members, partitions, queue, dead_letters } = group;
+  const jobs = (name) => name === "ready" && !partitions ? "unknown" : name in queue ? brief(queue[name]) : "–";
+  const rest = !queue ? [["Partitions", count(partitions)]] : Object.entries(JOBS).map(([name, title]) => [title, jobs(name)]);
   return [
-    figures([["Lag", brief(lag)], ["Members", count(members)], ...rest]),
+    queue?.paused && make("div.notice.warn", "This queue is paused", queue.pause_reason && `: ${queue.pause_reason}`),
+    figures([["Kind", group.kind], ["State", state(group)], ["Lag", lagOf(group)], ["Members", count(members)], ...rest]),
     queue && make("p.dim",
+      !partitions && "Ready jobs are counted once the first worker has joined and named the queue's topics. ",
       dead_letters && ["Dead letters go to ", topicLink(dead_letters), ". "],
       !("ready" in queue) && "The leader has not reported how many jobs are ready, in flight or delayed."),
   ];
@@ -60,6 +72,8 @@ export function groupView({ group: name }) {
         shown ? table(POSITIONS, group.positions) : empty("No partitions to show."),
         heading("Members"),
         group.consumers.length ? table(MEMBERS, group.consumers) : empty("No consumer is connected."),
+        heading("Reset offsets", "a dry run; add --execute to apply it"),
+        command(["group", "seek", "--to", "start"], [name]),
         heading("Events"),
         eventList(group.events.map((event) => ({ ...event, text: [event.member, event.reason].filter(Boolean).join(": ") }))));
     },

@@ -19,7 +19,7 @@ const VIEWS = [
   ["groups", "#groups", groupsView],
   ["events", "#events", eventsView],
 ];
-const NO_LEADER = "No leader is known: most likely no majority of the nodes can reach each other. " +
+const NO_LEADER = "No leader is known: the cluster has probably lost quorum. " +
   "Writes wait for a leader; committed records can still be read.";
 const STALE = "This node is stale, so the topics, records and groups on this page may be outdated. Open another node's page.";
 
@@ -51,10 +51,10 @@ async function refresh() {
   const [frame, content] = await Promise.allSettled([refreshFrame(), denial ? Promise.reject(denial) : view.refresh()]);
   if (mine !== turn) return;
   if (content.reason?.isDenial) denial = content.reason;
-  if (frame.reason) showHealth("bad", "no answer");
+  if (frame.reason) showHealth("bad", "unreachable");
   const error = frame.reason ?? content.reason;
   const isGone = frame.reason && !(error instanceof Refusal);
-  update(byId("trouble"), isGone ? `This node does not answer (${error.message}). The page shows its last state.` : error?.message);
+  update(byId("trouble"), isGone ? `This node is not responding (${error.message}). The page shows its last state.` : error?.message);
   byId("view").classList.toggle("stale", Boolean(error));
   if (!frame.reason?.isDenial) timer = setTimeout(refresh, REFRESH_MS);
 }

@@ -15,15 +15,15 @@ export function verdict(status) {
   if (status.nodes.some((node) => node.alarms.length)) return ["bad", "alarm"];
   const stale = status.nodes.filter((node) => node.stale).length;
   if (stale) return ["warn", plural(stale, "node") + " stale"];
-  return away ? ["warn", plural(away, "node") + " unreachable"] : ["good", "all well"];
+  return away ? ["warn", plural(away, "node") + " unreachable"] : ["good", "healthy"];
 }
 
 function role(node, leader) {
   if (!node.reachable) return pill("unreachable", "bad");
   if (node.role === "leader") return pill("leader", "lead");
-  if (node.not_voting) return pill("does not vote", "warn");
+  if (node.not_voting) return pill("non-voter", "warn");
   if (node.role === "candidate") return pill("candidate", "warn");
-  if (!leader) return pill("has no leader");
+  if (!leader) return pill("no leader");
   return node.stale ? pill("stale", "warn") : pill("follower", "good");
 }
 
@@ -38,11 +38,11 @@ function card(node, leader) {
     node.stale && make("p.dim", `Reads here are stale: ${node.stale}`),
     facts([
       ["Applied", `${count(node.applied_index)} of ${count(node.commit_index)}`],
-      ["Behind the leader", lag === undefined ? "–" : plural(lag, "entry", "entries")],
+      ["Replication lag", lag === undefined ? "–" : plural(lag, "entry", "entries")],
       ["Log", `${bytes(node.log_bytes)} in ${plural(node.segments, "segment")}`],
       node.disk_total_bytes && ["Disk", `${bytes(node.disk_free_bytes)} free of ${bytes(node.disk_total_bytes)}`],
       node.certificate_expires_ms && ["Certificate", span(node.certificate_expires_ms - node.clock_ms) + " left"],
-      ["Up", `${span(node.uptime_ms)}, version ${node.version}`],
+      ["Uptime", `${span(node.uptime_ms)}, version ${node.version}`],
     ]));
 }
 

@@ -14,6 +14,14 @@ export const heading = (title, note) => make("h2", title, " ", make("small", not
 export const empty = (text) => make("div.card.empty", text);
 export const button = (text, onclick) => make("button", { type: "button", onclick }, text);
 
+const shellWord = (word) => /^[\w@%+=:,./-]+$/.test(word) && word[0] !== "=" ? word : `'${word.replaceAll("'", "'\\''")}'`;
+
+/** A CLI command to copy into a POSIX shell. The page itself changes nothing. */
+export function command(words, operands) {
+  const separator = operands.some((each) => each.startsWith("-")) ? ["--"] : [];
+  return make("pre.command", ["quorumlog", ...words, ...separator, ...operands].map(shellWord).join(" "));
+}
+
 export function facts(rows) {
   return make("dl", rows.filter(Boolean).map(([name, value]) => [make("dt", name), make("dd", value)]));
 }
@@ -46,7 +54,7 @@ export function pager(at, total) {
 export function nothing(noun, response, filter) {
   if (!response.known) return empty(`To see ${noun}, use a client certificate.`);
   if (filter) return empty(`No ${noun} match this filter.`);
-  if (response.applied_index === 0) return empty("Not known yet: this node waits for a leader to confirm its log.");
+  if (response.applied_index === 0) return empty("Not available yet: this node is waiting for a leader.");
   return empty(`No ${noun} to show.`);
 }
 

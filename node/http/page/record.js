@@ -24,6 +24,12 @@ function dump(data) {
   return lines.join("\n");
 }
 
+/** Shows JSON's \uXXXX escapes as the characters that they stand for, except ASCII and invisible ones. */
+const unescaped = (json) => json.replace(/\\\\|(?:\\u[0-9a-fA-F]{4})+/g, (escapes) => {
+  const characters = JSON.parse(`"${escapes}"`);
+  return /[\0-\x9f\p{C}\p{Zl}\p{Zp}]/u.test(characters) ? escapes : characters;
+});
+
 /** Indents token by token, since parsing and printing would round 64-bit ids. Null if it is not JSON. */
 function indented(source) {
   try {
@@ -41,7 +47,7 @@ function indented(source) {
       case "}": case "]": depth -= 1; return line() + token;
       case ",": return token + line();
       case ":": return ": ";
-      default: return make(tokens[at + 1] === ":" ? "span.key" : token[0] === '"' ? "span.string" : "span.literal", token);
+      default: return make(tokens[at + 1] === ":" ? "span.key" : token[0] === '"' ? "span.string" : "span.literal", unescaped(token));
     }
   });
 }
@@ -82,7 +88,7 @@ function details(topic, record) {
     facts([
       ["Position", link({ topic, partition, offset }, `partition ${partition}, offset ${offset}`)],
       ["Appended", instant(record.append_time_ms)],
-      ["Producer's time", instant(record.time_ms)],
+      ["Timestamp", instant(record.time_ms)],
       record.encoding === "kafka" && ["Batch", `Kafka, compression: ${record.codec}`],
       ["Key", record.key ? inline(record.key) : "none"],
       ...headers.map(([name, value]) => [["Header ", make("code", name)], inline(value)]),
@@ -92,7 +98,7 @@ function details(topic, record) {
   ];
 }
 
-const preview = (data) => data.text || make("span.dim", data.hex ?? "empty");
+const preview = (data) => (/^\s*[{["]/.test(data.text ?? "") ? unescaped(data.text) : data.text) || make("span.dim", data.hex ?? "empty");
 
 export const recordHeadings = () =>
   make("div.columns.wide", ["Partition / offset", "Time", "Key", "Value"].map((title) => make("span", title)));
@@ -112,7 +118,7 @@ export function recordRow(topic, record, onOpen) {
   const row = make("details", { ontoggle },
     make("summary",
       make("span", { title: "partition / offset" }, `${record.partition} / ${count(record.offset)}`),
-      make("small", { title: record.append_time_ms ? "appended" : "the producer's time" }, instant(record.append_time_ms ?? record.time_ms)),
+      make("small", { title: record.append_time_ms ? "appended" : "the producer's timestamp" }, instant(record.append_time_ms ?? record.time_ms)),
       make("code.key", { title: "key" }, record.key && preview(record.key)),
       make("code", record.value ? preview(record.value) : make("span.dim", record.note ?? TOMBSTONE))),
     body);

@@ -35,7 +35,7 @@ export class RecordBrowser {
   #list = make("div.list", { id: "records" });
   #note = make("span.dim", { role: "status" });
   #problem = make("div.notice.bad", { role: "alert" });
-  #more = button("More", () => this.#goOn());
+  #more = button("More", () => this.#resume());
   #halt = button("Stop", () => this.stop());
   #live = button("Follow live", () => this.#tail ? this.stop() : this.#follow());
 
@@ -76,10 +76,10 @@ export class RecordBrowser {
     // The field has whole seconds; going backwards, all of that second counts.
     if (time) asked.time_ms = Math.max(0, new Date(time).getTime() + (asked.order ? 0 : 999));
     this.#reset({ asked, found: 0, scanned: 0, unreadable: 0, too_large: 0 }, asked);
-    this.#goOn();
+    this.#resume();
   }
 
-  async #goOn() {
+  async #resume() {
     const search = this.#search, turn = this.#turn, goal = search.found + ROWS;
     this.#more.hidden = true;
     this.#halt.hidden = false;
@@ -138,8 +138,8 @@ export class RecordBrowser {
     });
     tail.addEventListener("refused", (event) => fail(JSON.parse(event.data).message));
     tail.addEventListener("error", () => {
-      if (tail.readyState === EventSource.CLOSED) fail("The node refused the live tail: too many are open, or the topic or your grant is gone.");
-      else this.#note.textContent = "Connection lost, trying again …";
+      if (tail.readyState === EventSource.CLOSED) fail("The node refused the live tail: too many are open, or the topic or your grant was deleted.");
+      else this.#note.textContent = "Connection lost, reconnecting …";
     });
   }
 

@@ -5,7 +5,7 @@ import { TRAFFIC, charts } from "./chart.js";
 import { make, update } from "./dom.js";
 import { brief, bytes, count, date, plural, rate, span } from "./format.js";
 import { GROUP_COLUMNS } from "./groups.js";
-import { ROWS, empty, facts, figures, heading, link, listView, table, topicLink } from "./parts.js";
+import { ROWS, command, empty, facts, figures, heading, link, listView, table, topicLink } from "./parts.js";
 import { RecordBrowser } from "./record_browser.js";
 
 function retention(settings) {
@@ -82,7 +82,10 @@ export function topicView(at) {
         make("div.halves",
           make("section", heading("Settings"), settingsOf(topic)),
           make("section", heading("Partitions"), table(PARTITIONS, topic.partitions))),
-        groups.count > 0 && [heading("Read by"), table(GROUP_COLUMNS, groups.groups)]);
+        make("div.halves",
+          make("section", heading("Produce a record"), command(["produce"], [name, "VALUE"])),
+          make("section", heading("Change a setting", "such as retention=7d"), command(["topic", "alter", "-c", "KEY=VALUE"], [name]))),
+        groups.count > 0 && [heading("Consumer groups and queues"), table(GROUP_COLUMNS, groups.groups)]);
     },
     close() {
       isClosed = true;

@@ -15,7 +15,7 @@ from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.service.group.classic.rebalance import GroupError, Rebalancer
+from quorumlog.node.service.group.classic.rebalance import GroupError, Rebalancer, State
 from quorumlog.node.service.group.classic.subscriptions import (
     CONSUMER,
     assigned_partitions,
@@ -66,6 +66,11 @@ class ClassicKeeper:
             return found
         group = self._machine.groups.named(name)
         return Rebalancer() if group is None else Rebalancer.of(group, now_s)
+
+    def is_rebalancing(self, name: str) -> bool:
+        """Return True if this node coordinates the group and a rebalance is in progress."""
+        found = self._rebalancers.get(name)
+        return found is not None and found.state in (State.PREPARING, State.COMPLETING)
 
     def check_room(self, name: str, members: int, size: int) -> None:
         """Raise GroupError unless a group may get so many members and bytes more."""

@@ -17,6 +17,7 @@ from quorumlog.node.service.group.queue.keeper import QueueKeeper
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
 from quorumlog.node.service.rights import sees_topic
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.delays import READY, topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
@@ -74,6 +75,10 @@ class QueueInspection:
             else:  # a lane of jobs that were sent with a delay
                 delayed += max(0, end - partition.first_new)
             in_hand += len(partition.in_hand)
+        delays = self._machine.topics.named(topic_of(group.group_id))
+        if delays is not None and delays.topic_id not in group.topics:  # no worker has joined since
+            counts = [each.next_offset - each.start_offset for each in delays.partitions]
+            ready, delayed = ready + counts[READY], delayed + sum(counts) - counts[READY]
         return QueueTotals(ready, delayed, in_hand)
 
     async def _described(
