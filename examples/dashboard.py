@@ -56,7 +56,7 @@ class Dashboard:
         self._rates: dict[str, Rates] = {}
 
     def picture(self, status: ClusterStatus | None, topics: Sequence[Topic], now_s: float) -> Group:
-        """Draw the cluster; `status` is None if no node answers."""
+        """Draw the cluster; `status` is None if no node is reachable."""
         table = Table("TOPIC", "PARTITIONS", "RECORDS", "PER SECOND", "", box=None, pad_edge=False)
         for topic in topics:
             written = sum(partition.high_watermark for partition in topic.partitions)
@@ -70,11 +70,11 @@ class Dashboard:
     @staticmethod
     def _headline(status: ClusterStatus | None) -> Text:
         if status is None:
-            return Text("no node answers", style="bold red")
+            return Text("no node is reachable", style="bold red")
         up = sum(node.reachable for node in status.nodes)
         leader = f"leader {status.leader_id}" if status.leader_id else "no leader"
         return Text(
-            f"{status.cluster}: {leader}, term {status.term}, {up} of {len(status.nodes)} nodes answer"
+            f"{status.cluster}: {leader}, term {status.term}, {up} of {len(status.nodes)} nodes reachable"
         )
 
 

@@ -52,9 +52,9 @@ def find_backup(target: Target, wanted: str) -> Backup:
     found = [each for each in ids if wanted in ("", each)]
     if not found:
         newest = f"; the newest is {ids[-1]}" if ids else ""
-        raise BackupError(" ".join(filter(None, ("there is no backup", wanted))) + newest)
+        raise BackupError((f"backup {wanted} not found" if wanted else "no backup found") + newest)
     try:
         return read_index(target, index_name(found[-1]))
     except BackupError as error:
-        others = [f"; to use an older backup, give --id {each.id}" for each in all_backups(target)]
+        others = [f"; to use an older backup, pass --id {each.id}" for each in all_backups(target)]
         raise BackupError(f"{error}{others[-1] if others and not wanted else ''}") from error

@@ -17,7 +17,7 @@ def check_file(file: BackupFile, pieces: Iterable[bytes]) -> None:
         sum_.update(piece)
         size += len(piece)
     if (int.from_bytes(sum_.digest(), "little"), size) != (file.sum, file.size):
-        raise BackupError(f"{file.name} is damaged: its content has another sum")
+        raise BackupError(f"{file.name} is corrupt: checksum mismatch")
 
 
 def is_intact(file: BackupFile, pieces: Iterable[bytes]) -> bool:
@@ -33,7 +33,7 @@ def check_topics(backup: Backup, state: entry_pb2.StateSnapshot) -> None:
     """Compare the index with the state, since one of format 1 has no checksum. Raises BackupError."""
     names = {topic.topic_id: topic.name for topic in state.topics}
     if any(names.get(topic.topic_id) != topic.name for topic in backup.topics):
-        raise BackupError(f"the index of backup {backup.id} is corrupt: it names other topics than its state")
+        raise BackupError(f"the index of backup {backup.id} is corrupt: its topics do not match its snapshot")
 
 
 def check(backup: Backup, target: Target, report: Callable[[int, str], None]) -> None:

@@ -75,7 +75,7 @@ class DirectoryReader:
                 selected = await self._reader.select(place, offset, MAX_BYTES)
                 message = await self._reader.message(selected, as_stored=True)
             except Refusal as refusal:  # files of the archive that this node still lacked
-                raise BackupError(f"the directory is not complete: {refusal}") from refusal
+                raise BackupError(f"the data directory is incomplete: {refusal}") from refusal
             for batch in service_pb2.FetchResponse.FromString(message).batches:
                 yield batch
             offset = selected.next_offset
@@ -108,7 +108,7 @@ def read_directory(path: Path, keyring: Keyring = NO_KEYS) -> Iterator[Directory
     lock = files.lock(group / LOCK_NAME) if (group / LOCK_NAME).exists() else None
     if lock is None:
         raise BackupError(
-            f"{path}: a node runs on it, or never did; back up a running cluster by its address"
+            f"{path}: in use, or never used by a node; to back up a running cluster, use --servers"
         )
     with ExitStack() as opened:
         opened.callback(lock.release)

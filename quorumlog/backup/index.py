@@ -91,11 +91,11 @@ class Backup:
             if "crc32c" in fields and fields.pop("crc32c") != _checksum(fields):
                 raise BackupError("the index is corrupt: its checksum does not match")
             if fields["format"] not in (1, FORMAT, MERGED_FORMAT):
-                raise BackupError("a newer quorumlog has made this backup")
+                raise BackupError("this backup was created by a newer version of quorumlog")
             topics = tuple(_topic(each) for each in fields.pop("topics"))
             return cls(**{**fields, "state": _file(fields["state"]), "topics": topics})
         except (ValueError, KeyError, TypeError, AttributeError) as error:
-            raise BackupError(f"this is no backup: {error!r}") from error
+            raise BackupError(f"not a valid backup index: {error!r}") from error
 
 
 def id_at(time_s: float) -> str:

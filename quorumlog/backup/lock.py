@@ -61,15 +61,15 @@ class Lock:
             with suppress(BackupError):  # it was not renewed yet
                 alive = self._target.read(f"{stem}.time").decode(errors="replace")
             if alive > id_at(time.time() - STALE_S):
-                return f"a {kind} that began at {began}"
+                return f"a {kind} that started at {began}"
             self._target.delete(name)
         return ""
 
     def check(self) -> None:
         """Raise BackupError if another process has deleted this lock."""
         if f"{self._stem}.lock" not in self._target.names(LOCKS):
-            problem = "another process took this one for dead and deleted its lock"
-            raise BackupError(f"{problem}: check the clocks of the machines, and run it again")
+            problem = "another process considered this one's lock stale and deleted it"
+            raise BackupError(f"{problem}: check the machines' clocks, and retry")
 
     def _renew(self) -> None:
         while not self._released.wait(RENEW_S):

@@ -137,18 +137,20 @@ class BackupMaker:
             backup = await self._attempt(backup_id, cluster, state)
             overtaken = [topic.name for topic in state.topics if topic.topic_id in self._source.overtaken]
             self._urgent |= self._source.overtaken
-            why = "" if self._source.is_leased else ", since the leader did not hold them for this backup"
+            why = "" if self._source.is_leased else ", because the leader did not retain them"
             _, later = await self._source.state()
             changed = overtaken or list(_compacted_or_deleted(state, later))
             if not changed:
                 return backup
             names = ", ".join(changed[:3])
             if attempt < ATTEMPTS:
-                self._warn(f"{names}: records were deleted during the backup{why}: moving to a later state")
+                self._warn(
+                    f"{names}: records were deleted during the backup{why}: retrying with a newer snapshot"
+                )
         if overtaken:
-            problem = "retention deletes records faster than they are copied: raise --rate, or the limits"
+            problem = "retention deletes records faster than they are copied: raise --rate or the retention"
             raise BackupError(f"{names}: {problem}")
-        raise BackupError(f"{names}: compacted or deleted whenever it was read: try again later")
+        raise BackupError(f"{names}: compacted or deleted during every attempt: try again later")
 
     async def _attempt(self, backup_id: str, cluster: str, state: entry_pb2.StateSnapshot) -> Backup:
         """Copy all that is new as of a state."""

@@ -41,15 +41,15 @@ def prune(
     that nothing expires while no backups are made. Raises BackupError, OSError.
     """
     if keep_last < 0 or (not keep_last if keep_within is None else keep_within < dt.timedelta()):
-        raise BackupError("expected keep_last of at least 1, or keep_within that is not negative")
+        raise BackupError("expected --keep-last of at least 1, or a non-negative --keep-within")
     if not target.names(FILES) and not target.names(BACKUPS):
-        raise BackupError("there is no backup")
+        raise BackupError("no backup found")
     if dry_run:
         return _plan(target, keep_last, keep_within)
     with Lock(target, "prune") as lock:
         if rival := lock.rival(lambda kind, began: True):
-            advice = f"try again when it has ended, or {STALE_S / 60:g} minutes after it was killed"
-            raise BackupError(f"{rival} is using this place: {advice}")
+            advice = f"try again when it has finished, or {STALE_S / 60:g} minutes after it was killed"
+            raise BackupError(f"{rival} has locked this location: {advice}")
         pruned = _plan(target, keep_last, keep_within)
         # Indexes first: an interruption leaves no backup that lacks a file.
         for name in (*map(index_name, pruned.removed), *pruned.files):
@@ -91,7 +91,7 @@ def _read(target: Target, backup_id: str) -> Backup:
     try:
         return read_index(target, index_name(backup_id))
     except BackupError as error:
-        advice = "it may need any file, so nothing was deleted. If it is corrupt, delete that index"
+        advice = "nothing was deleted, because it may refer to any file. If it is corrupt, delete that index"
         raise BackupError(f"{error}; {advice}") from error
 
 
@@ -100,4 +100,4 @@ def _check_complete(newest: Backup, there: set[str]) -> None:
     for file in newest.files:
         if file.name not in there:
             problem = f"the newest backup, {newest.id}, lacks {file.name}, so nothing was deleted"
-            raise BackupError(f"{problem}: make a new backup first")
+            raise BackupError(f"{problem}: create a new backup first")

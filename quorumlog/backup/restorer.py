@@ -84,7 +84,7 @@ def check_empty(path: Path) -> None:
         names -= {_DRAFT, _GROUP}
     # A new volume has the first; `cluster reset` keeps its backup in the second.
     if any(name != "lost+found" and not name.startswith(".backup-") for name in names):
-        raise BackupError(f"{path} is not empty: name a new directory")
+        raise BackupError(f"{path} is not empty: choose a new directory")
 
 
 def _download(backup: Backup, target: Target, archive: Path, report: Callable[[int, str], None]) -> None:

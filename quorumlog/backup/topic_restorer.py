@@ -69,7 +69,7 @@ class TopicRestorer:
         there = await self._client.end_offsets(new_name)
         if len(there) != len(topic.partitions):
             raise BackupError(
-                f"{new_name} has {len(there)} partitions, in the backup {len(topic.partitions)}"
+                f"{new_name} has {len(there)} partitions, but the backup has {len(topic.partitions)}"
             )
         if any(there.values()):
             await self._check_begun(self._batches(target, wanted[0], topic), new_name, there)
@@ -87,8 +87,8 @@ class TopicRestorer:
             await self._client.create_topic(new_name, len(topic.partitions), config=config)
         except TopicExists:
             if not resumes:
-                advice = "restore it under another name, or go on with an interrupted restore"
-                raise BackupError(f"there is a topic {new_name}: {advice}") from None
+                advice = "choose another name with --as, or continue an interrupted restore with --resume"
+                raise BackupError(f"topic {new_name} already exists: {advice}") from None
 
     async def _write(self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]) -> int:
         """Write the records after those that are `there`; return how many the topic has then."""
@@ -100,7 +100,7 @@ class TopicRestorer:
                 await producer.submit_records(new_name, records[skipped:])
         if await self._client.end_offsets(new_name) != counts:
             raise BackupError(
-                f"others have written to {new_name} meanwhile: it is not the topic of the backup"
+                f"another client wrote to {new_name} during the restore, so it does not match the backup"
             )
         return sum(counts.values())
 
@@ -125,9 +125,7 @@ class TopicRestorer:
                 ):
                     unconfirmed.remove(number)
         if unconfirmed:
-            raise BackupError(
-                f"{new_name}/{min(unconfirmed)} has other records: it is not the topic of the backup"
-            )
+            raise BackupError(f"{new_name}/{min(unconfirmed)} has records that do not match the backup")
 
     async def _batches(
         self, target: Target, backed: BackupTopic, topic: entry_pb2.TopicState

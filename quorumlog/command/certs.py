@@ -136,13 +136,13 @@ def client(options: Options) -> int:
     made = authority.make_client(options.name, options.roles, days=options.days)
     _say(options, made)
     if options.output in ("text", "wide"):
-        note("\nto use it with this command:\n")
+        note("\nto use it with the CLI:\n")
         print(
             f"export QUORUMLOG_CA={authority.certificate_file.absolute()}\n"
             f"export QUORUMLOG_CERT={made.certificate.absolute()}\n"
             f"export QUORUMLOG_CERT_KEY={made.key.absolute()}"
         )
-        note("\nif the nodes have a table of grants, add:\n")
+        note("\nif the nodes use a grants file, add this to it:\n")
         roles = ", ".join(f'"{role}"' for role in options.roles or _ROLES)
         print(f'[[grant]]\nclients = ["{options.name}"]\nroles = [{roles}]')
     return 0

@@ -75,7 +75,7 @@ async def copy(options: Options) -> int:
     if not options.source:
         raise UnknownOption("SOURCE: expected a profile or HOST:PORT")
     if options.follow and options.groups:
-        raise UnknownOption("--group sets offsets when the copy ends: leave out --follow")
+        raise UnknownOption("--group cannot be combined with --follow: offsets are set when the copy ends")
     name = options.new_name or options.topic
     plan = CopyPlan(
         options.topic, name, options.groups, options.follow, options.skip_missing, options.compression
@@ -89,7 +89,7 @@ async def copy(options: Options) -> int:
         try:
             await copier.run()
         except asyncio.CancelledError:
-            note(f"stopped after {counted(copier.copied, 'record')}; the same command goes on from there")
+            note(f"stopped after {counted(copier.copied, 'record')}; run the same command to resume")
             raise
         finally:
             if progress is not None:

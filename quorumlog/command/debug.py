@@ -9,7 +9,7 @@ import zipfile
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -22,8 +22,6 @@ from quorumlog.command.terminal.output import as_json, complain, note, say, size
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe import NodeStatus
     from quorumlog.client.aio import AsyncClient
-
-METRICS_BYTES: Final = 16 << 20
 
 
 @command(
@@ -47,9 +45,9 @@ async def bundle(options: Options) -> int:
             missing = await _Bundle(client, options, archive).collect()
     await asyncio.to_thread(_write, path, content.getvalue())
     for each in missing:
-        complain(f"not in it: {each}")
+        complain(f"warning: not collected: {each}")
     say(f"{path}: {sized(len(content.getvalue()))}")
-    note("look through it before you send it on: it has the names of topics, groups and clients")
+    note("review the bundle before you share it: it contains topic, group and client names")
     return 0
 
 
@@ -85,7 +83,7 @@ class _Bundle:
 
     async def _of_node(self, node: NodeStatus) -> None:
         from quorumlog.client.base.errors import QuorumlogError
-        from quorumlog.command.shell.node_http import get
+        from quorumlog.command.shell.node_http import METRICS_BYTES, get
 
         name = node.node_id
         try:

@@ -81,7 +81,7 @@ async def list_keys(options: Options) -> int:
     if left:
         say(f"rewriting: {counted(left, 'topic')} left")
     if absent:
-        note(f"no answer from {', '.join(absent)}")
+        note(f"unreachable: {', '.join(absent)}")
     return 0
 
 
@@ -124,9 +124,9 @@ async def use(options: Options) -> int:
         say(f"new records are {how}")
         if options.rewrite:
             say(
-                "stored records follow in the background"
+                "stored records are being rewritten in the background"
                 if options.no_wait
-                else "all stored records are rewritten"
+                else "all stored records have been rewritten"
             )
     return 0
 

@@ -20,7 +20,7 @@ async def list_producers(options: Options) -> int:
     if print_structured(producers, options.output):
         return 0
     if not producers:
-        note("no producer has a name; client.outbox(name) makes one")
+        note("no named producers; an outbox creates one")
         return 0
     titles = ["NAME", "MARK", "LAST TRANSACTION", "CLIENT", "ID", "EPOCH"]
     rows = [
@@ -48,7 +48,7 @@ def forget(options: Options) -> int:
     """
     names = ", ".join(options.names)
     code = declined(
-        options, f"forgetting {names}", f"forget {names}, with the mark that keeps rows from coming twice"
+        options, f"forgetting {names}", f"delete {names}, including the mark that prevents duplicate rows"
     )
     return run(_forget, options) if code is None else code
 
@@ -58,7 +58,7 @@ async def _forget(options: Options) -> int:
         for name in options.names:
             await client.forget_producer(name)
             if not print_structured({"forgotten": name}, options.output):
-                say(f"{name}: forgotten")
+                say(f"{name}: deleted")
     return 0
 
 

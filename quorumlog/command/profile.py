@@ -54,11 +54,11 @@ def create(options: Options) -> int:
     """Save servers and certificates under a name. The first profile becomes the active one."""
     from quorumlog.client.base.errors import UnknownOption
 
-    warn_ignored("on a new profile: nothing is copied", "profile")
+    warn_ignored("here: a new profile does not inherit settings", "profile")
     profiles = load_profiles()
     profile = _given(options)
     if not profile.servers:
-        raise UnknownOption("--servers is missing: a profile needs servers: -s HOST:PORT,...")
+        raise UnknownOption("a profile needs --servers HOST:PORT,...")
     changed = profiles.with_one(options.name, profile)
     if options.name in profiles.by_name and profiles.by_name[options.name] != profile:
         code = declined(options, f"replacing {options.name}", f"replace the profile {options.name}")

@@ -24,7 +24,7 @@ async def list_quotas(options: Options) -> int:
     if print_structured(quotas, options.output):
         return 0
     if not quotas:
-        note("no quotas: clients write and read as fast as they can")
+        note("no quotas: clients are not throttled")
         return 0
     rows = [[each.clients, *_limits(each)] for each in quotas]
     print_table(["CLIENTS", "PRODUCE/S", "CONSUME/S", "REQUESTS/S", "GROUPS", "MEMBERS"], rows)
@@ -61,7 +61,7 @@ async def set_quota(options: Options) -> int:
     --groups and --members apply only to authenticated clients.
     """
     if options.clients.startswith(("ipv4:", "ipv6:")):
-        warn_ignored("on clients without a name", "groups", "members")
+        warn_ignored("on unauthenticated clients", "groups", "members")
     async with client_of(options) as client:
         await client.set_quota(
             options.clients,

@@ -43,7 +43,7 @@ def redact(options: Options) -> int:
     longer be undone. Exit code 1: a node has not applied the redaction yet, and may still serve the record.
     """
     place = f"{options.topic}/{options.partition} at {options.offset}"
-    code = declined(options, f"redacting {place}", f"hide the record {place} for good")
+    code = declined(options, f"redacting {place}", f"permanently erase the record {place}")
     return run(_redact, options) if code is None else code
 
 
@@ -56,12 +56,12 @@ async def _redact(options: Options) -> int:
     if not print_structured({**where, "not_heard": late}, options.output):
         if not late:
             place = f"{options.topic}/{options.partition}"
-            say(f"{place}: no node serves the record at {options.offset} any more")
-        note("copies may be in backups, in topics of dead letters, and wherever consumers have put them")
+            say(f"{place}: redacted the record at offset {options.offset} on all nodes")
+        note("copies may remain in backups, dead-letter topics and downstream systems")
     if archived is not None and archived.may_be_undone:
-        note(f"{options.topic}: its recent compactions cannot be undone any more")
+        note(f"{options.topic}: its recent compactions can no longer be undone")
     if late:
-        complain(f"these nodes have not heard of it yet, and may still serve the record: {', '.join(late)}")
+        complain(f"not yet applied on {', '.join(late)}, which may still serve the record")
     return 1 if late else 0
 
 

@@ -121,7 +121,7 @@ def _show(found: Comparison) -> None:
         for file, error in files.items():
             complain(f"{name}: archive file {file}: {error}")
     for name, error in found.no_answer.items():
-        complain(f"{name}: did not answer: {error}")
+        complain(f"{name}: unreachable ({error})")
     for name, index in found.incomplete.items():
         complain(
             f"{name}: entries from {index + 1:,} were not compared: the node lags or runs an old release"
@@ -132,7 +132,7 @@ def _show(found: Comparison) -> None:
 def _verdict(found: Comparison) -> str:
     """Return the summary. A node that did not answer does not make the others unequal."""
     if not found.nodes:
-        return "nothing was compared: no node answered"
+        return "nothing was compared: no node responded"
     if not found.segments:
         return "nothing was compared" if found.incomplete else "nothing to compare: the log is empty"
     first, last = found.segments[0].base, found.last_index

@@ -82,7 +82,7 @@ class Copier:
         name, count = self._plan.new_name, len(topic.partitions)
         cluster_id = await _cluster_id(self._source, "source")
         if name == topic.name and cluster_id == await _cluster_id(self._target, "target"):
-            hint = "name the target cluster with --servers or --profile, or another topic with --as"
+            hint = "choose the target cluster with --servers or --profile, or another topic with --as"
             raise CopyRefused("the source and the target are the same topic", hint=hint)
         await self._target.ensure_topic(name, count, config={key: getattr(topic, key) for key in _SETTINGS})
         # The ends before the positions: another copier's step in between must not look like foreign records.
@@ -98,7 +98,9 @@ class Copier:
                 problem = f"{name}/{each.partition} has records that were not copied from the source"
                 raise CopyRefused(problem, hint=OTHER_NAME)
             if each.high_watermark < position.target and position == before.get(each.partition):
-                raise CopyRefused(f"{name}/{each.partition} ends before its position", hint=OTHER_NAME)
+                raise CopyRefused(
+                    f"{name}/{each.partition} ends before the saved copy position", hint=OTHER_NAME
+                )
         if len(copy.partitions) < count:
             await self._target.add_partitions(name, count, force=True)
         return ledger
@@ -118,7 +120,7 @@ class Copier:
             await self._resume(consumer, now)
             if partitions := await diverged(connection_of(self._source), topic.name, ledger.marks):
                 problem = (
-                    f"{topic.name}/{partitions[0]} was rolled back: it has other records than were copied"
+                    f"{topic.name}/{partitions[0]} was rolled back: its records differ from those copied"
                 )
                 raise CopyRefused(problem, hint=OTHER_NAME)
             look_s = time.monotonic() + LOOK_S
@@ -140,7 +142,7 @@ class Copier:
                 last = partition.start_offset - 1
                 problem = f"{place}: the source deleted offsets {offset} to {last} before they were copied"
                 if not self._plan.skip_missing:
-                    raise CopyRefused(problem, hint="go on without them: --skip-missing")
+                    raise CopyRefused(problem, hint="to continue without them, use --skip-missing")
                 self._warn(problem)
             await consumer.seek(topic.name, number, max(offset, partition.start_offset))
 
@@ -163,7 +165,7 @@ class Copier:
     async def _group_offsets(self, name: str) -> dict[int, int]:
         group = await self._source.describe_group(name, consistency="linearizable")
         if group.kind == "queue":
-            raise CopyRefused(f"{name} is a queue: an offset does not say which of its jobs are done")
+            raise CopyRefused(f"{name} is a queue: its progress cannot be copied as offsets")
         offsets = {number: at for (topic, number), at in group.offsets.items() if topic == self._plan.topic}
         if not offsets:
             raise CopyRefused(f"group {name} has no offsets in {self._plan.topic}")

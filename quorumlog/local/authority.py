@@ -72,14 +72,14 @@ class Authority:
             certificate = x509.load_pem_x509_certificate(self.certificate_file.read_bytes())
             key = serialization.load_pem_private_key((directory / f"{_AUTHORITY}.key").read_bytes(), None)
         except FileNotFoundError as error:
-            problem = f"{directory} has no authority: make one with `quorumlog certs init`"
+            problem = f"{directory} has no certificate authority: create one with `quorumlog certs init`"
             raise UnknownOption(f"directory: {problem}") from error
         except ValueError as error:
             raise UnknownOption(
                 f"directory: {directory}: the authority's files are not in PEM format: {error}"
             ) from error
         if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise UnknownOption(f"directory: {directory}: not an authority made by `quorumlog certs init`")
+            raise UnknownOption(f"directory: {directory}: not a CA created by `quorumlog certs init`")
         self._certificate, self._key = certificate, key
         organizations = certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
         self.cluster = str(organizations[0].value) if organizations else ""
@@ -97,7 +97,7 @@ class Authority:
         """Make a node's certificate. `hosts`: its host names and addresses, without ports."""
         _check_name("node", node_id)
         if not hosts:
-            raise UnknownOption("host: name at least one host name or address of the node")
+            raise UnknownOption("host: expected at least one host name or address of the node")
         names = [identity.node_uri(self.cluster, node_id), *hosts]
         usages = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)
         return self._make(f"node-{node_id}", node_id, map(_san, names), usages, days, now)
@@ -206,7 +206,7 @@ def _write_files(
     files = directory / f"{name}.pem", directory / f"{name}.key"
     for file in files:
         if file.exists():
-            raise FileExistsError(f"{file} exists, and is never overwritten: move it away first")
+            raise FileExistsError(f"{file} already exists, and is never overwritten: move or delete it first")
     secret = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )

@@ -102,8 +102,10 @@ class ClusterObserver:
             if found is not None:
                 return found
             if time.monotonic() > deadline_s:
-                last = "; ".join(map(_in_words, seen.values())) or "no node answers"
-                raise TimeoutError(f"{what}: not within {timeout_s:g} s; seen last: {last}")
+                last = "; ".join(map(_in_words, seen.values())) or "no node responds"
+                raise TimeoutError(
+                    f"timed out after {timeout_s:g} s waiting until {what}; last status: {last}"
+                )
             await asyncio.sleep(_LOOK_AGAIN_S)
 
 

@@ -25,7 +25,7 @@ import ctypes, os, signal, sys
 if sys.platform == "linux":
     ctypes.CDLL(None).prctl(1, signal.SIGKILL)
 if os.getppid() != int(sys.argv[1]):
-    sys.exit("the process that started it died first")
+    sys.exit("the parent process has exited")
 os.execv(sys.argv[2], sys.argv[2:])
 """
 
@@ -135,7 +135,7 @@ class NodeProcess:
         if self.is_running or self._may_end:
             return
         raise NodeEnded(
-            f"node {self.node_id} ended with exit code {self._started().returncode}; {end_of_log(self.log)}",
+            f"node {self.node_id} exited with code {self._started().returncode}; {end_of_log(self.log)}",
             hint="if another cluster runs in the same directory, choose one with --directory",
         )
 

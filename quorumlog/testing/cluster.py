@@ -199,7 +199,7 @@ class LocalCluster:
         """Block the traffic from `source` to `target` until heal(), but not the opposite direction."""
         self._check_nodes(source, target)
         if source == target:
-            raise ValueError(f"target: expected another node than the source, got {target} for both")
+            raise ValueError(f"target: expected a node other than the source, got {target} for both")
         self._obey({"links": [(source, target)], "shape": {"hold": True}})
 
     def slow_link(self, node_id: str, delay_s: float = 0.0, *, bytes_per_s: float = math.inf) -> None:
@@ -256,7 +256,9 @@ class LocalCluster:
 
     def _check_nodes(self, *node_ids: str) -> None:
         if unknown := set(node_ids) - set(self.node_ids):
-            raise ValueError(f"no nodes: {', '.join(sorted(unknown))}; there are {', '.join(self.node_ids)}")
+            raise ValueError(
+                f"unknown nodes: {', '.join(sorted(unknown))}; expected {', '.join(self.node_ids)}"
+            )
 
     def _links_of(self, node_id: str) -> list[tuple[str, ...]]:
         self._check_nodes(node_id)

@@ -133,7 +133,7 @@ async def test_an_interrupted_backup_is_none_and_the_next_one_goes_on(
     with pytest.raises(KeyboardInterrupt):
         await BackupMaker(ClusterReader(log), target, 0, interrupted).make()
     assert all_backups(target) == []
-    with pytest.raises(BackupError, match="there is no backup"):
+    with pytest.raises(BackupError, match="no backup found"):
         fork(str(target._path))
     seen.clear()
     made = await BackupMaker(ClusterReader(log), target, 0, lambda _, topic: seen.append(topic)).make()
@@ -217,7 +217,7 @@ async def test_a_backup_is_opened_like_a_log(log: AsyncEmbeddedLog, target: Dire
     assert not path.exists()
     with quorumlog.open(place) as copy:
         assert copy.describe_topic("orders").records == 10
-    with pytest.raises(DirectoryRefused, match="there is no backup"):
+    with pytest.raises(DirectoryRefused, match="no backup found"):
         quorumlog.open(f"{place}@yesterday")
 
 
@@ -349,7 +349,7 @@ async def test_a_directory_without_a_node_is_backed_up_and_left_as_it_is(
     await fill(log, "orders", 50)
     await log.create_topic("users", cleanup="compact")
     before = await content(log)
-    with pytest.raises(BackupError, match="a node runs on it"), read_directory(log.path):
+    with pytest.raises(BackupError, match="in use, or never used by a node"), read_directory(log.path):
         pass
     await back_up(log, target)
     await fill(log, "orders", 10)
@@ -376,7 +376,7 @@ async def test_a_topic_comes_back_into_a_running_cluster(
     restorer = TopicRestorer(log, silent)
     with pytest.raises(BackupError, match="has no topic 'order'; it has orders"):
         await restorer.restore(backup, target, "order", "order", resumes=False)
-    with pytest.raises(BackupError, match="there is a topic orders: restore it under another name"):
+    with pytest.raises(BackupError, match="topic orders already exists: choose another name"):
         await restorer.restore(backup, target, "orders", "orders", resumes=False)
     await log.delete_topic("orders")
     assert await restorer.restore(backup, target, "orders", "again", resumes=False) == 45
@@ -410,7 +410,7 @@ async def test_an_interrupted_restore_of_a_topic_goes_on(
     with pytest.raises(BackupError, match=r"again/\d has other records"):
         await restorer.restore(backup, target, "orders", "again", resumes=True)
     await log.create_topic("narrow")
-    with pytest.raises(BackupError, match="narrow has 1 partitions, in the backup 2"):
+    with pytest.raises(BackupError, match="narrow has 1 partitions, but the backup has 2"):
         await restorer.restore(backup, target, "orders", "narrow", resumes=True)
 
 

@@ -89,14 +89,14 @@ async def test_leftovers_of_killed_backups_go_and_foreign_files_stay(log, target
 
 
 async def test_nothing_is_deleted_in_doubt(log, target):
-    with pytest.raises(BackupError, match="there is no backup"):
+    with pytest.raises(BackupError, match="no backup found"):
         prune(target, keep_last=1)
     await daily(log, target, (1, 2))
     for rules in ({}, {"keep_last": -1}, {"keep_within": dt.timedelta(-1)}):
-        with pytest.raises(BackupError, match="expected keep_last"):
+        with pytest.raises(BackupError, match="expected --keep-last"):
             prune(target, **rules)
     target.delete(all_backups(target)[-1].state.name)
-    with pytest.raises(BackupError, match="make a new backup first"):
+    with pytest.raises(BackupError, match="create a new backup first"):
         prune(target, keep_last=1)
     target.write(index_name("20200103T000000000Z"), b"{")
     with pytest.raises(BackupError, match="nothing was deleted"):
@@ -106,7 +106,7 @@ async def test_nothing_is_deleted_in_doubt(log, target):
 
 async def test_a_prune_yields_to_a_running_backup(log, target):
     async def try_to_prune():
-        with pytest.raises(BackupError, match=r"a backup that began at \w+ is using this place"):
+        with pytest.raises(BackupError, match=r"a backup that started at \w+ has locked this location"):
             prune(target, keep_last=1)
 
     await fill(log, "orders", 4)
@@ -136,7 +136,7 @@ async def test_a_backup_that_was_taken_for_dead_fails(log, target, monkeypatch):
         assert prune(target, keep_last=1).files
 
     await fill(log, "orders", 4)
-    with pytest.raises(BackupError, match="deleted its lock"):
+    with pytest.raises(BackupError, match="lock stale and deleted it"):
         await BackupMaker(During(log, prune_anyway), target, 0, silent).make()
     assert backup_ids(target) == []
 
@@ -148,7 +148,7 @@ async def test_a_prune_that_was_taken_for_dead_stops(log, target):
                 super().delete(each)
 
     await daily(log, target)
-    with pytest.raises(BackupError, match="deleted its lock"):
+    with pytest.raises(BackupError, match="lock stale and deleted it"):
         prune(Paused(target._path), keep_last=1)
     assert days_of(backup_ids(target)) == [2, 3, 4]
 

@@ -59,7 +59,7 @@ async def test_records_that_expire_during_a_backup_leave_no_hole(log, target):
     await fill(log, "orders", 10)
     warnings = []
     backup = await BackupMaker(Overtaken(log, 1), target, 0, silent, warn=warnings.append).make()
-    assert warnings == ["orders: records were deleted during the backup: moving to a later state"]
+    assert warnings == ["orders: records were deleted during the backup: retrying with a newer snapshot"]
     async with quorumlog.open_async(f"backup:{target._path}") as copy:
         assert (await copy.describe_topic("orders")).records == 15
         assert await content(copy) == await content(log)
@@ -100,7 +100,7 @@ async def test_a_backup_without_a_lease_says_why_it_moves_on(log, target, monkey
     await fill(log, "orders", 10)
     warnings = []
     await BackupMaker(Overtaken(log, 1), target, 0, silent, warn=warnings.append).make()
-    assert ["the leader did not hold them" in each for each in warnings] == [True]
+    assert ["the leader did not retain them" in each for each in warnings] == [True]
 
 
 @pytest.mark.integration
@@ -309,7 +309,7 @@ async def test_an_index_without_a_checksum_cannot_hide_records(log, target):
     assert await restored(target, backup) == await content(log)
     fields["topics"][0]["topic_id"] += 1
     target.write(index_name(backup.id), json.dumps(fields).encode())
-    with pytest.raises(BackupError, match="names other topics"):
+    with pytest.raises(BackupError, match="topics do not match its snapshot"):
         check(find_backup(target, ""), target, silent)
 
 
@@ -322,7 +322,7 @@ async def test_a_corrupt_index_or_a_stray_file_blocks_no_other_backup(log, targe
     assert all_backups(target, warnings.append) == [good]
     assert [each.partition(":")[0] for each in warnings] == ["backups/29990101T000000000Z.json"]
     assert find_backup(target, good.id) == good
-    with pytest.raises(BackupError, match=f"give --id {good.id}"):
+    with pytest.raises(BackupError, match=f"pass --id {good.id}"):
         find_backup(target, "")
     check(await back_up(log, target), target, silent)
 

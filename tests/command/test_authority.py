@@ -72,7 +72,7 @@ def test_nothing_is_overwritten(tmp_path: Path, capsys: pytest.CaptureFixture[st
     before = {file: file.read_bytes() for file in tmp_path.iterdir()}
     assert main(arguments) == 1
     assert main(node) == 1
-    assert "exists, and is never overwritten: move it away first" in capsys.readouterr().err
+    assert "already exists, and is never overwritten: move or delete it first" in capsys.readouterr().err
     assert {file: file.read_bytes() for file in tmp_path.iterdir()} == before
     assert main([*node, "--out", str(tmp_path / "new")]) == 0
     assert (tmp_path / "new/node-n1.pem").read_bytes() != before[tmp_path / "node-n1.pem"]
@@ -90,7 +90,7 @@ def test_days_and_json(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> No
 @pytest.mark.parametrize(
     ("arguments", "problem"),
     [
-        (["node", "n1", "localhost"], "make one with `quorumlog certs init`"),
+        (["node", "n1", "localhost"], "create one with `quorumlog certs init`"),
         (["init", "--cluster", "a/b"], "cluster: expected"),
         (["init", "--days", "0"], "days: expected"),
         (["init", "--days", "nan"], "days: expected"),

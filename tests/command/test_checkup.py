@@ -120,7 +120,9 @@ def test_an_external_address_counts_only_if_its_own_node_answers() -> None:
 
 def test_a_full_disk_names_the_topics_that_hold_most() -> None:
     seen = replace(with_n2(disk_free_bytes=0), largest=(("clicks", 3 * GIB), ("orders", 2_000)))
-    assert any("most are in clicks (3.0 GiB), orders (2.0 KiB)" in check.advice for check in troubles(seen))
+    assert any(
+        "largest topics: clicks (3.0 GiB), orders (2.0 KiB)" in check.advice for check in troubles(seen)
+    )
 
 
 @pytest.mark.parametrize(
@@ -134,6 +136,11 @@ def test_a_feature_level_is_mentioned_when_it_can_be_raised(
     assert seen.status is not None
     found = troubles(replace(seen, status=replace(seen.status, feature_level=level)))
     assert ["quorumlog cluster upgrade" in check.advice for check in found] == [True] * is_mentioned
+
+
+def test_a_nearly_full_table_is_reported_with_its_usage() -> None:
+    seen = replace(with_n2(alarms=("TABLE_NEARLY_FULL groups",)), table_usage=(("groups", 8_500, 10_000),))
+    assert [each.found for each in troubles(seen)] == ["TABLE_NEARLY_FULL groups: 8,500 of 10,000 used"]
 
 
 def test_a_healthy_cluster_passes_all_checks() -> None:
@@ -167,23 +174,30 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
 @pytest.mark.parametrize(
     ("seen", "name", "subject", "outcome", "found", "advice"),
     [
-        (evidence(*NODES[:2], SILENT), "state", "n3", "failed", "UNAVAILABLE: refused", "check that it runs"),
+        (
+            evidence(*NODES[:2], SILENT),
+            "state",
+            "n3",
+            "failed",
+            "UNAVAILABLE: refused",
+            "check that it is running",
+        ),
         (evidence(*NODES[:2], SILENT), "quorum", "", "warning", "2 of 3 voters", "start or repair n3"),
         (
             evidence(NODES[0], replace(SILENT, node_id="n2"), SILENT, leader_id=""),
             "quorum",
             "",
             "failed",
-            "1 of 3 voters vote: no majority",
+            "1 of 3 voters up; quorum is lost",
             "n2, n3",
         ),
         (evidence(*NODES, leader_id=""), "leader", "", "failed", "no leader: all writes fail", "peer ports"),
-        (with_n2(leader_id="n3"), "leader", "", "warning", "n2 follows n3", "run this again"),
+        (with_n2(leader_id="n3"), "leader", "", "warning", "n2 follows n3", "an election may be in progress"),
         (replace(WELL, status=UNSAFE), "sync policy", "", "warning", "os", "always"),
-        (with_n2(alarms=("DISK_FULL",)), "alarm", "n2", "failed", "DISK_FULL", "free space"),
+        (with_n2(alarms=("DISK_FULL",)), "alarm", "n2", "failed", "DISK_FULL", "free up disk space"),
         (with_n2(alarms=("KEY_ROTATION_DUE",)), "alarm", "n2", "warning", "KEY_ROTATION_DUE", "key use"),
         (with_n2(not_voting="empty"), "state", "n2", "failed", "empty", "cluster add"),
-        (with_node(LEARNER), "state", "n3", "warning", "learner: it has no vote", ""),
+        (with_node(LEARNER), "state", "n3", "warning", "learner: becomes a voter", ""),
         (with_node(REFUSED), "replication", "n2", "failed", "not a member", "remove it"),
         (with_node(CUT), "replication", "n2", "failed", "n1 is not connected to it", "n2:9651"),
         (with_node(BEHIND), "replication", "n2", "warning", "5,000 entries behind", "wait"),
@@ -214,22 +228,22 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "2.5 s",
             "disk",
         ),
-        (with_n2(fsync_count=0), "fsync", "n2", "unknown", "no sync since it started", ""),
+        (with_n2(fsync_count=0), "fsync", "n2", "unknown", "no fsync since startup", ""),
         (with_n2(disk_free_bytes=5 * GIB), "disk", "n2", "warning", "5.0 GiB of", "retention"),
         (with_n2(disk_free_bytes=0), "disk", "n2", "failed", "0 B of", "retention"),
-        (with_n2(disk_total_bytes=0), "disk", "n2", "unknown", "the node cannot read it", ""),
+        (with_n2(disk_total_bytes=0), "disk", "n2", "unknown", "cannot determine its disk usage", ""),
         (
             with_n2(copies_unnoticed="nfs"),
             "copies",
             "n2",
             "warning",
-            "start on an old copy of its data directory: nfs",
+            "detect a stale copy of its data directory: nfs",
             "xfs",
         ),
         (with_n2(clock_ms=0), "disk", "n2", "unknown", "version does not report it", ""),
         (with_n2(open_files=1000), "descriptors", "n2", "warning", "1,000 of 1,024", "limit"),
         (with_n2(version="0.9"), "versions", "", "warning", "n2 0.9", "one by one"),
-        (replace(WELL, version="2.0"), "versions", "", "warning", "this command 2.0", "one by one"),
+        (replace(WELL, version="2.0"), "versions", "", "warning", "CLI 2.0", "one by one"),
         (
             replace(WELL, speaks_tls=False),
             "encryption",
@@ -302,8 +316,8 @@ def test_each_problem_is_found_with_advice(
     ("cause", "advice"),
     [
         ("the name does not resolve", "DNS"),
-        ("connection refused", "check that the node runs"),
-        ("TLS handshake failed: it speaks plain text", "leave out --ca"),
+        ("connection refused", "check that the node is running"),
+        ("TLS handshake failed: it speaks plain text", "omit --ca"),
         ("TLS handshake failed: its certificate is not of the authority given", "set --ca"),
         ("connection closed by the other side", "add --ca, --cert and --cert-key"),
         ("not a gRPC server (it speaks HTTP/1)", "client port"),
@@ -333,7 +347,7 @@ def test_nodes_that_run_in_containers_are_reached_through_one() -> None:
 def test_a_single_voter_is_ok_with_an_explanation() -> None:
     alone = replace(NODES[0], members=NODES[0].members[:1], peers=())
     (check,) = [each for each in examine(evidence(alone)) if each.name == "quorum"]
-    assert check == Check("quorum", "", "ok", "one voter: while it is down, the cluster is, too")
+    assert check == Check("quorum", "", "ok", "single voter: no fault tolerance")
 
 
 def test_each_alarm_of_a_node_comes_with_advice() -> None:

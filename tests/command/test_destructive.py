@@ -35,14 +35,14 @@ async def test_seek_from_a_file_moves_only_the_named_topic(node, client, tmp_pat
     await client.commit_offsets("g", {("a", 0): 1, ("b", 0): 1})
     (tmp_path / "offsets").write_text("a,0,3\nb,0,3\n")
     seek = "group", "seek", "g", "--from-file", str(tmp_path / "offsets"), "--execute", "--topic"
-    assert "no offset of c" in (await run(None, "-s", node.address, *seek, "c")).err
+    assert "no offsets for c" in (await run(None, "-s", node.address, *seek, "c")).err
     assert (await run(None, "-s", node.address, *seek, "a")).code == 0
     assert (await client.describe_group("g")).offsets == {("a", 0): 3, ("b", 0): 1}
 
 
 async def test_trim_counts_first_and_refuses_a_date_without_its_at_sign(node, client):
     trim = "-s", node.address, "topic", "trim", "a", "--before"
-    assert "a: 2 of 3 records are before 2\n" in (await run(None, *trim, "2")).err
+    assert "a: deleting 2 of 3 records, before 2\n" in (await run(None, *trim, "2")).err
     assert "looks like a time" in (await run(None, *trim, "20200101", "--yes")).err
     assert (await client.describe_topic("a")).records == 3
 

@@ -147,7 +147,7 @@ def test_every_command_reports_a_missing_cluster(tmp_path: Path) -> None:
     dev = Dev(tmp_path)
     assert "quorumlog dev start" in dev("dev", "status").stdout
     assert dev("dev", "status").returncode == 1
-    assert "no cluster runs" in dev("dev", "stop").stderr
+    assert "no cluster is running" in dev("dev", "stop").stderr
     assert dev("dev", "purge").returncode == 0
 
 
@@ -172,9 +172,9 @@ def test_data_of_another_number_of_nodes_is_left_alone(tmp_path: Path) -> None:
     DevState(nodes).write(dev.directory)
     done = dev("dev", "start", "--nodes", "1")
     assert done.returncode == 2
-    assert "has the data of 3 nodes, not of 1" in done.stderr
+    assert "holds a cluster of 3 nodes, not 1" in done.stderr
     (dev.directory / "dev.json").write_text("{}")
-    assert "not a state of quorumlog dev" in dev("dev", "status").stderr
+    assert "not a state file of quorumlog dev" in dev("dev", "status").stderr
 
 
 @pytest.mark.cluster

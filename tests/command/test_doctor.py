@@ -40,8 +40,8 @@ async def test_a_stopped_node_is_a_failure(cluster: FakeCluster) -> None:
         if line.split()[:3] == ["failed", "server", gone]
     )
     assert line.endswith("connection refused")
-    assert advice.strip().startswith("fix: no process listens there")
-    assert "if one more fails, all writes fail" in done.out
+    assert advice.strip().startswith("fix: nothing is listening there")
+    assert "one more failure loses quorum" in done.out
 
 
 @pytest.mark.integration

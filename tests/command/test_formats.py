@@ -60,14 +60,14 @@ def test_nulls_are_empty_and_have_length_minus_one() -> None:
 @pytest.mark.parametrize(
     ("template", "message"),
     [
-        ("%x", "there is no %x; valid letters: %t topic, %p partition, "),
+        ("%x", "unknown placeholder %x; valid placeholders: %t topic, %p partition, "),
         ("%v %", "a % at the end must be %%"),
         (r"\q", r"there is no \\q; valid escapes: "),
         (r"\x1", r"there is no \\x"),
         ("%v\\", r"there is no \\; valid escapes: "),
         ("%h{%v", "a closing brace is missing"),
         ("%d{%H", "a closing brace is missing"),
-        ("%h{%t}", "there is no %t; valid letters: %k name"),
+        ("%h{%t}", "unknown placeholder %t; valid placeholders: %k name"),
     ],
 )
 def test_invalid_templates_are_refused(template: str, message: str) -> None:
@@ -176,7 +176,7 @@ def test_a_line_that_does_not_match_is_refused(template: str, line: bytes, messa
         ("plain", "has no field"),
         ("", "has no field"),
         (r"%k\n%v", "is allowed only at the end"),
-        ("%o", "there is no %o; valid letters: %k key, "),
+        ("%o", "unknown placeholder %o; valid placeholders: %k key, "),
         ("%h{%k}", "does not match"),
     ],
 )

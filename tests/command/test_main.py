@@ -76,7 +76,9 @@ def usage_error(arguments: tuple[str, ...], capsys: pytest.CaptureFixture[str]) 
 
 @pytest.mark.integration
 async def test_topics(cluster: FakeCluster) -> None:
-    assert (await run(cluster, "topic", "create", "new", "-p", "2")).out == "new: 2 partitions\n"
+    assert (
+        await run(cluster, "topic", "create", "new", "-p", "2")
+    ).out == "created topic new (partitions=2)\n"
     again = await run(cluster, "topic", "create", "new")
     assert (again.code, again.out) == (1, "")
     assert again.err.startswith("error: ")
@@ -212,7 +214,7 @@ async def test_records_are_printed_as_a_template_says(cluster: FakeCluster) -> N
 async def test_an_unknown_letter_is_reported_with_the_valid_ones(cluster: FakeCluster) -> None:
     done = await run(cluster, "consume", "one", "-f", "%t %x")
     assert done.err.startswith(
-        "error: --format: there is no %x; valid letters: %t topic, %p partition, %o offset, "
+        "error: --format: unknown placeholder %x; valid placeholders: %t topic, %p partition, %o offset, "
     )
 
 
@@ -337,14 +339,14 @@ async def test_deleting_several_topics_prints_a_stream_of_documents(cluster: Fak
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (("consme", "one"), "there is no command 'consme'; did you mean consume?"),
-        (("topic", "lss"), "there is no command 'lss'; did you mean ls?"),
-        (("consume", "one", "--fomat", "json"), "there is no option --fomat; did you mean --format?"),
+        (("consme", "one"), "unknown command 'consme'; did you mean consume?"),
+        (("topic", "lss"), "unknown command 'lss'; did you mean ls?"),
+        (("consume", "one", "--fomat", "json"), "unknown option --fomat; did you mean --format?"),
         (
             ("topic", "ls", "-o", "jsno"),
             "expected one of text, wide, json, pretty, yaml; got 'jsno'; did you mean json?",
         ),
-        (("consume", "one", "--bootstrap-server", "a:1"), "there is no option --bootstrap-server: use -s\n"),
+        (("consume", "one", "--bootstrap-server", "a:1"), "unknown option --bootstrap-server: use -s\n"),
         (("topic", "ls", "more"), "unexpected argument 'more'"),
         (("consume", "one", "-o", "-1h"), "--offset: for a time relative to now, write @-1h"),
         (("tail", "-f", "one"), "; to follow a topic, no option is needed"),
@@ -376,7 +378,7 @@ async def test_the_state_of_the_cluster(cluster: FakeCluster) -> None:
         ["n2", "follower"],
         ["n3", "follower"],
     ]
-    assert "leader n1, term 1, sync always, 3 of 3 nodes answer" in table
+    assert "leader n1, term 1, sync always, 3 of 3 nodes reachable" in table
     assert "\x1b" not in table, "no colours without a terminal"
     wide = (await run(cluster, "cluster", "status", "-o", "wide")).out
     assert len(wide.splitlines()[0].split()) > len(table.splitlines()[0].split())
@@ -435,7 +437,9 @@ async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) ->
     cluster.nodes["n1"].change_faults.extend([unknown] * 1000)
     waiting = await run(cluster, "cluster", "add", "n4", "n4:9651", "--timeout", "2")
     assert (waiting.code, waiting.out) == (1, "")
-    assert waiting.err.count("n4: learner; the leader cannot reach it at n4:9651: check that it runs") == 1
+    assert (
+        waiting.err.count("n4: learner; the leader cannot reach it at n4:9651: check that it is running") == 1
+    )
     assert "hint: n4 becomes a full member as soon as it runs and has caught up" in waiting.err
 
 
@@ -456,7 +460,7 @@ async def test_a_node_that_does_not_answer_is_reported_with_cause_and_advice() -
     done = await run(None, "-s", f"127.0.0.1:{port}", "topic", "ls")
     assert (done.code, done.out) == (1, "")
     assert f"tried 127.0.0.1:{port}: connection refused" in done.err
-    assert "hint: no process listens there" in done.err
+    assert "hint: nothing is listening there" in done.err
     health = await run(None, "health", "-s", f"127.0.0.1:{port}")
     assert health.code == 1
 

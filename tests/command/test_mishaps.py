@@ -126,7 +126,7 @@ async def test_verify_reports_a_missing_directory(tmp_path: Path) -> None:
 @pytest.mark.integration
 async def test_topics_created_before_a_failure_are_printed(cluster: FakeCluster) -> None:
     done = await run(cluster, "topic", "create", "first", "one", "third")
-    assert (done.code, done.out) == (1, "first: 1 partition\n")
+    assert (done.code, done.out) == (1, "created topic first (partitions=1)\n")
     assert done.err.startswith("error: ")
     as_yaml = await run(cluster, "topic", "create", "second", "one", "-o", "yaml")
     assert [topic["name"] for topic in yaml.safe_load(as_yaml.out)] == ["second"]
@@ -146,7 +146,7 @@ async def test_health_prints_json_even_without_a_node() -> None:
     assert (done.code, done.err) == (1, "")
     as_text = await run(None, "health", "-s", address)
     assert as_text.err.splitlines()[0] == f"{address}: connection refused"
-    assert "hint: no process listens there" in as_text.err
+    assert "hint: nothing is listening there" in as_text.err
 
 
 @pytest.mark.integration
@@ -170,7 +170,7 @@ async def test_health_reports_an_unknown_service() -> None:
 @pytest.mark.parametrize(
     ("causes", "expected"),
     [
-        (["connection refused"], "no process listens there"),
+        (["connection refused"], "nothing is listening there"),
         (["connection closed by the other side"], "add --ca, --cert and --cert-key"),
         (["connection refused", "the name does not resolve"], "check that the nodes run"),
     ],

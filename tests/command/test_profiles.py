@@ -112,7 +112,7 @@ def test_each_setting_has_a_source(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_profile_that_does_not_exist_names_the_nearest() -> None:
     save_profiles(Profiles({"prod": PROD}))
-    with pytest.raises(UnknownOption, match=r"there is no profile 'pord'; did you mean prod\?"):
+    with pytest.raises(UnknownOption, match=r"unknown profile 'pord'; did you mean prod\?"):
         servers_of(Options(profile="pord"))
     save_profiles(Profiles({"prod": PROD}, "gone"))
     with pytest.raises(UnknownOption, match=r"profile 'gone' is in use according to .*, but does not exist"):

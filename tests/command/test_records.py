@@ -61,7 +61,7 @@ async def test_produce_reads_the_json_that_consume_prints(cluster: FakeCluster) 
         (b"plain", "not JSON: "),
         (b"[1]", "expected an object"),
         (b'{"key": "k", "value_size": 3}', 'expected an object with "value"'),
-        (b'{"value": "v", "valeu": 1}', "there is no field 'valeu'"),
+        (b'{"value": "v", "valeu": 1}', "unknown field 'valeu'"),
         (b'{"value_base64": "!"}', "value_base64: expected base64"),
         (b'{"value": "v", "timestamp_ms": "now"}', "timestamp_ms: expected a whole number"),
         (b'{"value": "v", "headers": ["a"]}', "headers: expected"),

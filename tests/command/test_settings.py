@@ -32,9 +32,9 @@ async def test_refused_settings_are_reported_with_advice(cluster: FakeCluster) -
             "log.segment_bytes",
             "1",
             2,
-            "log.segment_bytes is a setting of each node; `set` changes only settings of the cluster",
+            "log.segment_bytes is a node setting; `set` changes only cluster settings",
         ),
-        ("log.synk", "os", 2, "there is no setting 'log.synk'; did you mean log.sync?"),
+        ("log.synk", "os", 2, "unknown setting 'log.synk'; did you mean log.sync?"),
     ]:
         done = await run(cluster, "cluster", "config", "set", key, value)
         assert (done.code, done.out) == (code, "")

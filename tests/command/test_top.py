@@ -34,7 +34,7 @@ async def test_without_a_terminal_it_prints_reports(cluster: FakeCluster) -> Non
     blocks = done.out.strip().split("\nfake ")
     assert len(blocks) == 2
     for block in blocks:
-        assert "leader n1  term 1  sync always  3 of 3 nodes answer" in block
+        assert "leader n1  term 1  sync always  3 of 3 nodes reachable" in block
         assert [line.split()[:1] for line in block.splitlines()[3:6]] == [["n1"], ["n2"], ["n3"]]
         assert "\nt " in block
 

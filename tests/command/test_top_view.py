@@ -85,8 +85,8 @@ def test_a_failover_is_an_event_with_the_time_without_a_leader() -> None:
     )
     assert events(view) == [
         "n1 lost: connection refused",
-        "no leader: n1 has stopped leading",
-        "leader n1 -> n3 (term 2) after 160 ms without one",
+        "no leader: n1 is no longer the leader",
+        "leader n1 -> n3 (term 2) after 160 ms without a leader",
     ]
     assert (view.leader_id, view.term, view.without_leader_s) == ("n3", 2, None)
     view = advance(view, led_by("n3", 13.5, term=2), INTERVAL_S)
@@ -96,7 +96,7 @@ def test_a_failover_is_an_event_with_the_time_without_a_leader() -> None:
 def test_a_leader_that_hangs_is_lost_from_its_last_answer() -> None:
     hanging = replace(led_by("n1", 10.5), said_at_s={"n1": 10.1})
     view = seen(hanging, look(10.6, silent("n1"), node("n2", "leader", term=2), node("n3")))
-    assert events(view)[-1] == "leader n1 -> n2 (term 2) after 500 ms without one"
+    assert events(view)[-1] == "leader n1 -> n2 (term 2) after 500 ms without a leader"
 
 
 def test_the_leader_of_the_highest_term_counts() -> None:
@@ -106,7 +106,7 @@ def test_the_leader_of_the_highest_term_counts() -> None:
 
 def test_the_same_leader_in_another_term_is_an_event() -> None:
     view = seen(led_by("n1", 1.0), led_by("n1", 1.2, term=3))
-    assert events(view) == ["leader n1 again (term 3) after 200 ms without one"]
+    assert events(view) == ["leader n1 again (term 3) after 200 ms without a leader"]
 
 
 def test_a_cluster_without_a_leader_at_first() -> None:
@@ -133,7 +133,7 @@ def test_changes_of_alarms_and_members_are_events() -> None:
         "n2 cleared the alarm DISK_FULL",
         "n4 added as a learner",
         "n4 discovered",
-        "n4 has caught up, and is a voter now",
+        "n4 caught up and is now a voter",
         "n4 was removed",
     ]
 
@@ -199,7 +199,7 @@ def test_the_screen_of_a_healthy_cluster() -> None:
     assert (
         shown(view)
         == f"""\
-test {time_of(2000)[:8]}  leader n1  term 1  sync always  3 of 3 nodes answer
+test {time_of(2000)[:8]}  leader n1  term 1  sync always  3 of 3 nodes reachable
 
 NODE  ROLE      TERM  COMMIT  APPLIED  LAG     SIZE  ENTRIES/S
 n1    leader *     1    1010     1010    -  2.0 KiB      1,000
@@ -216,19 +216,19 @@ def test_the_screen_without_a_leader() -> None:
     assert (
         shown(view)
         == f"""\
-test {time_of(1250)[:8]}  NO LEADER for 250 ms  term 2  sync always  2 of 3 nodes answer
+test {time_of(1250)[:8]}  NO LEADER for 250 ms  term 2  sync always  2 of 3 nodes reachable
 
 NODE  ROLE       TERM  COMMIT  APPLIED  LAG     SIZE  ENTRIES/S
 n1    no answer     -       -        -    -        -          -
 n2    follower      1      10       10    -  2.0 KiB          -
 n3    candidate     2      10       10    -  2.0 KiB          -
-  n1: no answer: connection refused
+  n1: unreachable (connection refused)
 
 no topics
 
 EVENTS
   {time_of(1250)}  n1 lost: connection refused
-  {time_of(1250)}  no leader: n1 has stopped leading"""
+  {time_of(1250)}  no leader: n1 is no longer the leader"""
     )
 
 
@@ -237,7 +237,7 @@ def test_a_long_problem_of_a_node_fits_the_screen() -> None:
         led_by("n1", 1.0), nodes=(node("n1", "leader"), silent("n2", "why " * 80), node("n3"))
     )
     lines = shown(seen(complaining), height=24).splitlines()
-    (note,) = [line for line in lines if line.startswith("  n2: no answer: why")]
+    (note,) = [line for line in lines if line.startswith("  n2: unreachable (why")]
     assert len(note) == 80
 
 

@@ -175,7 +175,7 @@ def test_the_dashboard_shows_who_leads_and_what_comes(cluster: LocalCluster) -> 
         producer.send_many(topic, [b"order"] * 1234)
         shown = run("dashboard", "--updates", "2", "--interval", "0.05", cluster=cluster)
     assert f"local: leader {cluster.wait_leader()}, term " in shown
-    assert "3 of 3 nodes answer" in shown
+    assert "3 of 3 nodes reachable" in shown
     (row,) = [line for line in shown.splitlines() if line.startswith(topic)]
     assert row.split()[1:3] == ["1", "1,234"]
 

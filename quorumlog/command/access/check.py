@@ -49,7 +49,7 @@ async def whoami(options: Options) -> int:
     if print_structured(found, options.output):
         return 0
     if not found.client:
-        say("anyone: without TLS nodes do not know their clients, and all may do everything")
+        say("anonymous: TLS is off, so clients are not authenticated and have full access")
     else:
         say(f"{found.client}: {', '.join(found.roles) or 'no roles'}" + _because(found.reason))
     return 0

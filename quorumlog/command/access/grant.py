@@ -21,7 +21,7 @@ async def list_grants(options: Options) -> int:
     if print_structured(grants, options.output):
         return 0
     if not grants:
-        note("no grants: the nodes' files decide, or the roles in certificates")
+        note("no grants: access is determined by the nodes' grant files, or by the roles in certificates")
         return 0
     rows = [[each.grant_id, each.clients, *columns(each.rights)] for each in grants]
     print_table(["ID", "CLIENTS", "ROLES", "TOPICS", "GROUPS", "PRODUCERS"], rows)
@@ -55,7 +55,7 @@ async def add(options: Options) -> int:
     async with client_of(options) as client:
         grant_id = await client.grant(options.clients, **rights_of(options))
     if not print_structured({"grant_id": grant_id, "clients": options.clients}, options.output):
-        say(f"grant {grant_id}: {options.clients} may {options.roles}")
+        say(f"created grant {grant_id} (clients={options.clients}, roles={options.roles})")
     return 0
 
 
@@ -66,7 +66,7 @@ async def remove(options: Options) -> int:
     """Revoke a grant."""
     async with client_of(options) as client:
         await client.revoke(options.grant_id, last=options.last)
-    say(f"grant {options.grant_id} is gone")
+    say(f"revoked grant {options.grant_id}")
     return 0
 
 

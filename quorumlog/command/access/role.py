@@ -20,7 +20,7 @@ async def list_roles(options: Options) -> int:
     if print_structured(roles, options.output):
         return 0
     if not roles:
-        note("no roles were made; produce, consume, admin and redact are always there")
+        note("no custom roles; the built-in roles are produce, consume, admin and redact")
         return 0
     rows = [[name, *columns(rights)] for name, rights in roles.items()]
     print_table(["NAME", "ROLES", "TOPICS", "GROUPS", "PRODUCERS"], rows)
@@ -45,7 +45,7 @@ async def create(options: Options) -> int:
     """Create or replace a role, a named set of permissions."""
     async with client_of(options) as client:
         await client.set_role(options.name, **rights_of(options))
-    say(f"role {options.name}: may {options.roles}")
+    say(f"saved role {options.name} (roles={options.roles})")
     return 0
 
 
@@ -55,7 +55,7 @@ async def delete(options: Options) -> int:
     """Delete a role that no grant uses."""
     async with client_of(options) as client:
         await client.delete_role(options.name)
-    say(f"role {options.name} is gone")
+    say(f"deleted role {options.name}")
     return 0
 
 

@@ -61,7 +61,7 @@ def create(options: Options) -> int:
     if options.expires_after is not None and not options.token:
         raise click.UsageError("--expires-after needs --token")
     code = run(_set, options, None if options.token else _new_password(options), exists=False)
-    note(f"user {options.name}: created; to give it rights: quorumlog grant add {options.name} ROLES")
+    note(f"user {options.name}: created; to grant it roles: quorumlog grant add {options.name} ROLES")
     return code
 
 
@@ -137,9 +137,11 @@ async def _expect(client: AsyncClient, name: str, *, exists: bool) -> None:
 
     found = any(each.name == name for each in await client.list_users(consistency="linearizable"))
     if found and not exists:
-        raise InvalidRequest(f"user {name} exists", hint=f"change its password: quorumlog user passwd {name}")
+        raise InvalidRequest(
+            f"user {name} already exists", hint=f"change its password: quorumlog user passwd {name}"
+        )
     if exists and not found:
-        raise InvalidRequest(f"there is no user {name!r}", hint="list the users: quorumlog user ls")
+        raise InvalidRequest(f"user {name!r} does not exist", hint="list the users: quorumlog user ls")
 
 
 user = Group(

@@ -109,7 +109,7 @@ def list_backups(options: Options) -> int:
     if print_structured(found, options.output):
         return 0
     if not found:
-        note("no backups yet; make one: quorumlog backup create TARGET")
+        note("no backups yet; create one: quorumlog backup create TARGET")
         return 0
     rows = [
         [each["id"], each["cluster"], _time(each), len(each["topics"]), sized(each["bytes"])]
@@ -128,7 +128,7 @@ def verify(options: Options) -> int:
     if found is None:
         return 1
     if not print_structured(found, options.output):
-        say(f"backup {found['id']} is whole: {_summary(found)}")
+        say(f"backup {found['id']} verified: {_summary(found)}")
     return 0
 
 
@@ -251,7 +251,9 @@ def _restore_directory(options: Options) -> int:
 
 def _restore_topic(options: Options) -> int:
     if options.keep_all:
-        raise click.UsageError("--keep-all needs --to; after --topic, lift the limits with `topic alter`")
+        raise click.UsageError(
+            "--keep-all needs --to; after --topic, change the retention with `topic alter`"
+        )
     warn_ignored("with --topic", "node_id", "cluster")
     job = {"topic": options.topic, "name": options.name, "resume": options.resume, **_cluster_of(options)}
     found = _done(options, do="restore_topic", keys=keys_of(options), id=options.backup_id, **job)

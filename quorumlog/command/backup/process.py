@@ -47,7 +47,7 @@ def run_job(**job: Any) -> Any:
             elif time.monotonic() - shown_s >= LINE_EVERY_S:
                 shown_s = time.monotonic()
                 complain(f"{sized(said['done'])} so far" + (f", {said['topic']}" if said["topic"] else ""))
-        raise BackupFailed("the process has ended without a result")
+        raise BackupFailed("the backup process exited without a result")
     finally:
         process.terminate()  # it removes its temporary files
         try:

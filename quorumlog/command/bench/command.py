@@ -196,7 +196,7 @@ async def _bench(options: Options) -> int:
     def interrupt() -> None:
         interrupted.set()
         if sys.stderr.isatty():
-            note("\nwaiting some seconds for the batches in flight; press Ctrl-C again to stop at once")
+            note("\nwaiting a few seconds for the batches in flight; press Ctrl-C again to stop at once")
         stop.event.set()
         asyncio.get_running_loop().remove_signal_handler(signal.SIGINT)  # the next Ctrl-C stops at once
 

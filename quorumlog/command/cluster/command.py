@@ -108,7 +108,7 @@ def _summary(status: ClusterStatus) -> str:
     leader = status.leader_id or "none"
     return (
         f"cluster {status.cluster}: leader {leader}, term {status.term}, sync {status.sync_policy}, "
-        f"{reachable} of {len(status.nodes)} nodes answer"
+        f"{reachable} of {len(status.nodes)} nodes reachable"
     )
 
 
@@ -172,7 +172,7 @@ async def upgrade(options: Options) -> int:
         before = (await client.status(local=True)).feature_level
         level = await client.upgrade()
     if not print_structured({"feature_level": level, "before": before}, options.output):
-        change = "as before: there is nothing to do" if level == before else f"it was {before}"
+        change = "unchanged" if level == before else f"raised from {before}"
         say(f"feature level {level} ({change})")
     return 0
 
@@ -203,7 +203,7 @@ async def undo_clean(options: Options) -> int:
         if not undone:
             note("no topic was compacted in the last hour")
         for topic in undone:
-            say(f"{topic.name}: compaction is undone and turned off")
+            say(f"{topic.name}: compaction undone and disabled")
     return 0
 
 
@@ -231,7 +231,7 @@ async def rewind_time(options: Options) -> int:
                 raise InvalidRequest(problem, hint="correct the clocks first: quorumlog doctor shows them")
         await client.set_setting("log.time", "now")
     if not print_structured({"log.time": "now"}, options.output):
-        say("the log's time follows the clocks of the nodes")
+        say("the log's time now matches the nodes' clocks")
     return 0
 
 

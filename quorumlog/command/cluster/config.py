@@ -117,7 +117,7 @@ def _unknown(key: str, settings: Sequence[Setting]) -> NoReturn:
     from quorumlog.command.shell.usage_errors import nearest
 
     raise UnknownOption(
-        f"there is no setting {key!r}{nearest(key, [each.key for each in settings])}",
+        f"unknown setting {key!r}{nearest(key, [each.key for each in settings])}",
         hint="list all settings: quorumlog cluster config get",
     )
 
@@ -128,7 +128,7 @@ def _refuse(key: str, settings: Sequence[Setting]) -> NoReturn:
 
     changeable = ", ".join(each.key for each in settings if each.replicated)
     raise UnknownOption(
-        f"{key} is a setting of each node; `set` changes only settings of the cluster: {changeable}",
+        f"{key} is a node setting; `set` changes only cluster settings: {changeable}",
         hint="change it in the configuration of each node, and restart the nodes one by one",
     )
 

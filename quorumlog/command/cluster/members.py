@@ -100,12 +100,12 @@ def _progress(status: ClusterStatus, node_id: str) -> str:
     peer = status.peer(node_id)
     if peer is None or not peer.connected:
         refused = peer.refused if peer is not None else ""
-        why = f"the leader refuses it: {refused}" if refused else "check that it runs"
+        why = f"rejected by the leader: {refused}" if refused else "check that it is running"
         return f"{node_id}: learner; the leader cannot reach it at {member.peer_address}: {why}"
     nodes = {node.node_id: node for node in status.nodes if node.reachable}
     learner, leader = nodes.get(node_id), nodes.get(status.leader_id)
     if learner and leader and learner.log_start > max(1, leader.log_start):
-        return f"{node_id}: learner, has {sized(learner.log_bytes)} of {sized(leader.log_bytes)}"
+        return f"{node_id}: learner, copied {sized(learner.log_bytes)} of {sized(leader.log_bytes)}"
     return f"{node_id}: learner, {counted(peer.lag, 'entry', 'entries')} behind"
 
 

@@ -60,13 +60,13 @@ def _reset(options: Options, new: Path) -> int:
     if not Path(options.directory, "node-id").exists():
         raise BackupFailed(f"{options.directory} is not the data directory of a node")
     if not new.parent.is_dir():
-        raise BackupFailed(f"there is no directory {new.parent}")
+        raise BackupFailed(f"directory {new.parent} does not exist")
     # Within a directory that exists: it may be a mount point, and its parent small or read-only.
     with tempfile.TemporaryDirectory(prefix=".backup-", dir=new if new.is_dir() else new.parent) as backup:
         found = run_job(do="inspect", target=backup, directory=options.directory, to=str(new))
         node, cluster = found["node_id"], found["cluster"]
         complain(_losses(found))
-        code = declined(options, f"resetting {cluster}", f"begin {cluster} again with the data of {node}")
+        code = declined(options, f"resetting {cluster}", f"reset cluster {cluster} to the data of {node}")
         if code is not None:
             return code
         run_job(do="make", target=backup, directory=options.directory, bytes_per_s=0, keys=keys_of(options))
@@ -75,7 +75,7 @@ def _reset(options: Options, new: Path) -> int:
         )
     if not print_structured({**found, "directory": str(new)}, options.output):
         say(f"{options.to}: {counted(len(found['ends']), 'topic')}, as of entry {found['raft_index']}")
-        note(f"1. start {node} on it, with only itself in `peers`, and restart the clients")
+        note(f"1. start {node} on the new directory, with only itself in `peers`, and restart the clients")
         note("2. add other nodes with empty directories: quorumlog cluster add NODE ADDRESS")
     return 0
 

@@ -32,7 +32,9 @@ def show_of(format_: str, *, meta_only: bool = False, selection: Selection = Sel
     """
     if meta_only:
         if "%" in format_:
-            raise UnknownOption("--meta-only: with a template, leave out %v instead")
+            raise UnknownOption(
+                "--meta-only cannot be combined with a template; omit %v from the template instead"
+            )
         return lambda batch, limit: _show_lines(selection.records(batch)[:limit], _object_without_value)
     if format_ == "text":
         return lambda batch, limit: _show_text(selection.values(batch)[:limit])

@@ -44,7 +44,7 @@ def default_directory() -> Path:
     try:
         return Path(state).expanduser() / "quorumlog" / "dev"
     except RuntimeError:
-        raise UnknownOption("there is no home directory: choose a directory with --directory") from None
+        raise UnknownOption("no home directory found: choose a directory with --directory") from None
 
 
 class DevCluster:
@@ -84,11 +84,11 @@ class DevCluster:
         known = self.state()
         if known is not None and self.is_running:
             raise UnknownOption(
-                f"a cluster already runs in {self.directory}", hint="see quorumlog dev status"
+                f"a cluster is already running in {self.directory}", hint="see quorumlog dev status"
             )
         if known is not None and count not in (None, len(known.nodes)):
             raise UnknownOption(
-                f"{self.directory} has the data of {len(known.nodes)} nodes, not of {count}",
+                f"{self.directory} holds a cluster of {len(known.nodes)} nodes, not {count}",
                 hint="delete the data with quorumlog dev purge, or choose another --directory",
             )
         addresses = _addresses(known, count, port)

@@ -73,7 +73,7 @@ def start(options: Options) -> int:
     from quorumlog.command.terminal.output import counted, note
 
     if options.kafka is False and options.kafka_port:
-        raise UnknownOption("--kafka-port and --no-kafka exclude each other")
+        raise UnknownOption("--kafka-port cannot be combined with --no-kafka")
     cluster = _cluster(options)
     state = cluster.start(
         options.nodes,
@@ -96,7 +96,7 @@ def start(options: Options) -> int:
 
 @command("status", "show the nodes", _DIRECTORY, OUTPUT, example="quorumlog dev status -o json")
 def status(options: Options) -> int:
-    """Show the nodes, their addresses and logs. Exit code 0: the cluster runs; 1: it does not."""
+    """Show the nodes, their addresses and logs. Exit code 0: the cluster is running; 1: it is not."""
     from quorumlog.command.terminal.output import print_structured, print_table
 
     cluster = _cluster(options)
@@ -133,7 +133,7 @@ def stop(options: Options) -> int:
     from quorumlog.command.terminal.output import note
 
     cluster = _cluster(options)
-    note("stopped" if cluster.stop() else f"no cluster runs in {cluster.directory}")
+    note("stopped" if cluster.stop() else f"no cluster is running in {cluster.directory}")
     return 0
 
 

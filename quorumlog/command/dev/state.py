@@ -73,4 +73,4 @@ def read_state(directory: Path) -> DevState | None:
         ]
         return DevState(tuple(nodes), content["restarts"], content["supervisor"])
     except (KeyError, TypeError) as error:
-        raise ValueError(f"{directory / FILE}: not a state of quorumlog dev: {error!r}") from error
+        raise ValueError(f"{directory / FILE}: not a state file of quorumlog dev: {error!r}") from error

@@ -64,13 +64,13 @@ class Supervisor:
             pause_s = 0.0 if lasted else self._pauses.get(node.node_id, 0.0)
             self._pauses[node.node_id] = min(max(_PAUSE_S, 2 * pause_s), _PAUSE_S_MAX)
             self._ended[node.node_id] = now + pause_s
-            _say(f"node {node.node_id} has ended; see its log: {node.log}")
+            _say(f"node {node.node_id} exited; see its log: {node.log}")
             self._save()
         if self._state.restarts and now >= self._ended[node.node_id]:
             del self._ended[node.node_id]
             node.start()
             self._started[node.node_id] = now
-            _say(f"node {node.node_id} has restarted")
+            _say(f"node {node.node_id} restarted")
             self._save()
 
     def _save(self) -> None:

@@ -84,6 +84,9 @@ class Evidence:
     speaks_tls: bool
     certificate_expires_ms: int = 0  # of the client's certificate; 0: there is none
     largest: tuple[tuple[str, int], ...] = ()  # topics and their bytes, if a disk has little room
+    table_usage: tuple[
+        tuple[str, int, int], ...
+    ] = ()  # name, used and limit, if a state table is nearly full
     closed_ports: frozenset[str] = frozenset()  # Kafka addresses that this machine cannot connect to
 
     @property
@@ -131,7 +134,7 @@ def _servers(evidence: Evidence) -> Iterator[Check]:
         if probe.node is None:
             yield Check("server", probe.address, "failed", probe.error, advice_on(probe.error))
         else:
-            yield Check("server", probe.address, "ok", f"{probe.node.node_id} answers")
+            yield Check("server", probe.address, "ok", f"{probe.node.node_id} is reachable")
 
 
 # The cluster
@@ -139,12 +142,14 @@ def _servers(evidence: Evidence) -> Iterator[Check]:
 
 def _cluster(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
     if not status.leader_id and is_from_outside(status):
-        yield Check("leader", "", "unknown", "no member has answered", ASK_A_MEMBER)
+        yield Check("leader", "", "unknown", "no member responded", ASK_A_MEMBER)
     else:
         yield _leader(evidence, status)
         yield _quorum(evidence, status)
     if status.sync_policy == "always":
-        yield Check("sync policy", "", "ok", "always: acknowledged records are on the disks of a majority")
+        yield Check(
+            "sync policy", "", "ok", "always: a majority fsyncs each record before it is acknowledged"
+        )
     else:
         found = f"{status.sync_policy}: a power loss on several nodes at once can lose acknowledged records"
         yield Check(
@@ -152,7 +157,7 @@ def _cluster(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
             "",
             "warning",
             found,
-            "unless you accept that: quorumlog cluster config set log.sync always",
+            "to prevent that: quorumlog cluster config set log.sync always",
         )
 
 
@@ -167,7 +172,7 @@ def _leader(evidence: Evidence, status: ClusterStatus) -> Check:
             for node in evidence.nodes
             if node.reachable
         )
-        advice = "perhaps an election is under way: run this again; if it stays, check the peer ports"
+        advice = "an election may be in progress; if this persists, check the peer ports"
         return Check("leader", "", "warning", who, advice)
     return Check("leader", "", "ok", f"{status.leader_id} is the leader of term {status.term}")
 
@@ -179,25 +184,29 @@ def _quorum(evidence: Evidence, status: ClusterStatus) -> Check:
     voting = {node.node_id for node in evidence.nodes if node.reachable and not node.not_voting}
     present = [name for name in voters if name in voting]
     spare = len(present) - (len(voters) // 2 + 1)
-    found = f"{len(present)} of {counted(len(voters), 'voter')} vote"
+    found = f"{len(present)} of {counted(len(voters), 'voter')} up"
     missing = ", ".join(name for name in voters if name not in voting)
     if spare < 0:
         return Check(
-            "quorum", "", "failed", f"{found}: no majority, so all writes fail", f"start or repair {missing}"
+            "quorum",
+            "",
+            "failed",
+            f"{found}; quorum is lost, so all writes fail",
+            f"start or repair {missing}",
         )
-    survives = f"{spare} more may fail" if spare else "if one more fails, all writes fail"
+    survives = f"tolerates {counted(spare, 'failure')}" if spare else "one more failure loses quorum"
     if missing:
-        return Check("quorum", "", "warning", f"{found}: {survives}", f"start or repair {missing}")
+        return Check("quorum", "", "warning", f"{found}; {survives}", f"start or repair {missing}")
     if len(voters) == 1:
-        return Check("quorum", "", "ok", "one voter: while it is down, the cluster is, too")
-    return Check("quorum", "", "ok", f"{found}: {survives}")
+        return Check("quorum", "", "ok", "single voter: no fault tolerance")
+    return Check("quorum", "", "ok", f"{found}; {survives}")
 
 
 def _versions(evidence: Evidence) -> Iterator[Check]:
     versions = {node.node_id: node.version for node in evidence.nodes if node.version}
     found = ", ".join(f"{name} {version}" for name, version in versions.items())
     if len({*versions.values(), evidence.version}) > 1:
-        found = f"{found}, this command {evidence.version}"
+        found = f"{found}, CLI {evidence.version}"
         yield Check("versions", "", "warning", found, "upgrade the nodes one by one to the same version")
     elif versions:
         yield Check("versions", "", "ok", f"all run {evidence.version}")
@@ -208,7 +217,7 @@ def _feature_level(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]
     supported = min((node.feature_level_max for node in evidence.nodes), default=0)
     if 0 < status.feature_level < supported:
         found = f"the log has level {status.feature_level}, and all nodes support level {supported}"
-        advice = "to use the newer features, run `quorumlog cluster upgrade`; it rules out a downgrade"
+        advice = "to use the newer features, run `quorumlog cluster upgrade`; you cannot downgrade afterwards"
         yield Check("feature level", "", "warning", found, advice)
 
 
@@ -223,14 +232,14 @@ def _kafka(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
     for node in nodes:
         usable = [each for each in node.kafka_addresses if each not in evidence.closed_ports]
         if not node.kafka_addresses:
-            found = "has no Kafka listener: Kafka clients cannot write while it leads"
+            found = "has no Kafka listener: Kafka clients cannot write while it is the leader"
             yield Check("kafka", node.node_id, "failed", found, "set kafka.listen on every node")
         elif not usable:
             found = f"advertises {', '.join(node.kafka_addresses)}, which this machine cannot connect to"
             advice = "set kafka.advertised to an address that Kafka clients can reach"
             yield Check("kafka", node.node_id, "warning", found, advice)
         else:
-            yield Check("kafka", node.node_id, "ok", f"listens at {usable[0]}")
+            yield Check("kafka", node.node_id, "ok", f"listening on {usable[0]}")
 
 
 # One node
@@ -240,12 +249,10 @@ def _node(evidence: Evidence, status: ClusterStatus, node: NodeStatus) -> Iterat
     name = node.node_id
     yield from _address(evidence, node)
     if not node.reachable:
-        found = f"does not answer other nodes: {node.error}"
-        yield Check(
-            "state", name, "failed", found, "check that it runs; if it has ended, its log has the reason"
-        )
+        found = f"unreachable from other nodes: {node.error}"
+        yield Check("state", name, "failed", found, "check that it is running; if it has exited, see its log")
         return
-    yield from _state(status, node)
+    yield from _state(evidence, status, node)
     if mismatch := address_mismatch(status, node):
         yield Check("peer address", name, "warning", *mismatch)
     yield from _replication(status, node)
@@ -270,7 +277,7 @@ def _answers_externally(evidence: Evidence, node: NodeStatus) -> bool:
 def _address(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
     """Check that clients here can use the advertised address, unless _servers() has checked it."""
     if _answers_externally(evidence, node):
-        yield Check("address", node.node_id, "ok", f"{node.external_address} answers")
+        yield Check("address", node.node_id, "ok", f"{node.external_address} is reachable")
         return
     probe = next((each for each in evidence.probes if each.address == node.client_address), None)
     if not node.client_address:
@@ -280,7 +287,7 @@ def _address(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
         return
     if probe.node is None and node.reachable:
         found = f"advertises {probe.address}, which this machine cannot use: {probe.error}"
-        advice = "set client.advertised to an address that clients can reach; other nodes forward until then"
+        advice = "set client.advertised to an address that clients can reach; until then, peers forward"
         if node.external_address:
             advice = (
                 f"clients outside the cluster's network use client.external: check {node.external_address}"
@@ -292,49 +299,53 @@ def _address(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
             "address", node.node_id, "failed", found, "set client.advertised to the node's own address"
         )
     elif probe.node is not None:
-        yield Check("address", node.node_id, "ok", f"{probe.address} answers")
+        yield Check("address", node.node_id, "ok", f"{probe.address} is reachable")
 
 
 # The first word of an alarm -> its outcome and advice.
 ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
-    "DISK_STALLED": ("failed", "a sync of its log hangs: check the disk, or replace the node"),
-    "DISK_FULL": ("failed", "free space on its disk; it continues without a restart"),
+    "DISK_STALLED": ("failed", "an fsync of the log is hanging: check the disk, or replace the node"),
+    "DISK_FULL": ("failed", "free up disk space; the node resumes without a restart"),
     "DAMAGE": (
         "failed",
-        "it repairs itself from a peer; if the alarm stays, check the disk, and that its peers run",
+        "the node repairs corrupt files from a peer; if the alarm persists, check its disk and its peers",
     ),
     "REFUSED": ("failed", "add it to the cluster; or remove it, delete its data directory and add it again"),
-    "CLEANER_BLOCKED": ("failed", "old or redacted records stay on the disks until that cause is removed"),
-    "KEY_MISSING": ("failed", "give it the encryption key that the cluster uses: see quorumlog key ls"),
-    "KEY_NOT_SHARED": ("failed", "encryption begins when every member runs with the key: quorumlog key ls"),
+    "CLEANER_BLOCKED": ("failed", "fix the cause; expired and redacted records remain on disk until then"),
+    "KEY_MISSING": ("failed", "install the cluster's encryption key on this node: see quorumlog key ls"),
+    "KEY_NOT_SHARED": ("failed", "encryption starts once every member has the key: quorumlog key ls"),
     "TABLE_NEARLY_FULL": ("warning", "at least 80% full: delete unused entries; see docs/limits.md"),
     "KEY_ROTATION_DUE": ("warning", "rotate the encryption key: quorumlog key new, then quorumlog key use"),
     "LOG_TIME_AHEAD": (
         "failed",
-        "append times stand still: correct the clocks, then run quorumlog cluster rewind-time",
+        "append times are frozen: correct the clocks, then run quorumlog cluster rewind-time",
     ),
     "OVERLOADED": (
         "warning",
-        "messages arrive late: give the node more processor time, or move other programs away",
+        "peer messages are delayed: give the node more CPU, or reduce other load on its host",
     ),
     "LOOP_BLOCKED": (
         "warning",
-        "it stood still for a second or more: give it more processor time and memory, and check its disk",
+        "the event loop stalled for 1 s or more: give the node more CPU and memory, and check its disk",
     ),
 }
 
 
-def _state(status: ClusterStatus, node: NodeStatus) -> Iterator[Check]:
+def _state(evidence: Evidence, status: ClusterStatus, node: NodeStatus) -> Iterator[Check]:
     name = node.node_id
+    usage = {
+        f"TABLE_NEARLY_FULL {table}": f": {used:,} of {limit:,} used"
+        for table, used, limit in evidence.table_usage
+    }
     for alarm in node.alarms:
-        outcome, advice = ALARMS.get(alarm.split(" ")[0], ("failed", "see the log of the node"))
-        yield Check("alarm", name, outcome, alarm, advice)
+        outcome, advice = ALARMS.get(alarm.split(" ")[0], ("failed", "see the node's log"))
+        yield Check("alarm", name, outcome, alarm + usage.get(alarm, ""), advice)
     learner = next((each for each in status.members if each.node_id == name and each.learner), None)
     if learner is not None:
-        yield Check("state", name, "warning", "learner: it has no vote until it has caught up")
+        yield Check("state", name, "warning", "learner: becomes a voter once it has caught up")
     elif node.not_voting:
         advice = "in a new cluster, start all nodes; otherwise add it: quorumlog cluster add --help"
-        yield Check("state", name, "failed", f"does not vote: {node.not_voting}", advice)
+        yield Check("state", name, "failed", f"not voting: {node.not_voting}", advice)
     elif node.stale and status.leader_id:  # a missing leader has its own check
         advice = "clients read from other nodes; check its disk and its link to the leader"
         yield Check("state", name, "warning", f"stale: {node.stale}", advice)
@@ -350,14 +361,14 @@ def _replication(status: ClusterStatus, node: NodeStatus) -> Iterator[Check]:
         yield Check("replication", node.node_id, "unknown", "the leader does not report it")
     elif peer.refused:
         advice = "remove it, delete its data directory, and add it again"
-        yield Check("replication", node.node_id, "failed", f"the leader refuses it: {peer.refused}", advice)
+        yield Check("replication", node.node_id, "failed", f"rejected by the leader: {peer.refused}", advice)
     elif not peer.connected:
-        found = f"the leader {status.leader_id} is not connected to it, though both run"
+        found = f"the leader {status.leader_id} is not connected to it, although both are running"
         advice = f"check that they can reach each other's peer ports ({node.peer_address})"
         yield Check("replication", node.node_id, "failed", found, advice)
     elif peer.lag > LAG_MAX:
         found = f"{counted(peer.lag, 'entry', 'entries')} behind"
-        advice = "wait; if the number does not fall, its disk or network is too slow for the load"
+        advice = "wait; if the lag does not decrease, its disk or network is too slow for the load"
         yield Check("replication", node.node_id, "warning", found, advice)
     else:
         yield Check("replication", node.node_id, "ok", f"{counted(peer.lag, 'entry', 'entries')} behind")
@@ -384,13 +395,13 @@ def _clock(probe: Probe | None, name: str) -> Iterator[Check]:
     ahead_s, error_s = probe.clock.ahead_s, probe.clock.error_s
     surely_s = abs(ahead_s) - error_s
     way = "ahead of" if ahead_s > 0 else "behind"
-    found = f"{_seconds(abs(ahead_s))} {way} the clock of this machine, +/- {_seconds(error_s)}"
+    found = f"{_seconds(abs(ahead_s))} {way} the local clock, +/- {_seconds(error_s)}"
     if surely_s > CLOCK_S_MAX:
         outcome: Outcome = "failed" if surely_s > CLOCK_S_FAILED else "warning"
-        advice = "synchronize both clocks by NTP: timestamps and retention by age use the leader's clock"
+        advice = "synchronize both clocks with NTP: timestamps and retention by age use the leader's clock"
         yield Check("clock", name, outcome, found, advice)
     elif surely_s <= 0:
-        yield Check("clock", name, "ok", f"equal to the clock of this machine, +/- {_seconds(error_s)}")
+        yield Check("clock", name, "ok", f"in sync with the local clock, +/- {_seconds(error_s)}")
     else:
         yield Check("clock", name, "ok", found)
 
@@ -399,12 +410,12 @@ def _fsync(node: NodeStatus) -> Check:
     if not node.clock_ms:
         return Check("fsync", node.node_id, "unknown", _TOO_OLD)
     if not node.fsync_count:
-        return Check("fsync", node.node_id, "unknown", "no sync since it started")
+        return Check("fsync", node.node_id, "unknown", "no fsync since startup")
     p50_s, p99_s = node.fsync_p50_us / 1e6, node.fsync_p99_us / 1e6
-    found = f"half within {_seconds(p50_s)}, 99 % within {_seconds(p99_s)} ({node.fsync_count:,} syncs)"
+    found = f"p50 {_seconds(p50_s)}, p99 {_seconds(p99_s)} ({counted(node.fsync_count, 'fsync')})"
     if p99_s > FSYNC_S_MAX:
         outcome: Outcome = "failed" if p50_s >= FSYNC_S_FAILED else "warning"
-        advice = "use a faster disk, or move other programs away from it: every write waits for a sync"
+        advice = "use a faster disk, or reduce other I/O on it: every write waits for an fsync"
         return Check("fsync", node.node_id, outcome, found, advice)
     return Check("fsync", node.node_id, "ok", found)
 
@@ -419,20 +430,20 @@ def _disk(node: NodeStatus, largest: Sequence[tuple[str, int]]) -> Check:
     if not node.clock_ms:
         return Check("disk", node.node_id, "unknown", _TOO_OLD)
     if not node.disk_total_bytes:
-        return Check("disk", node.node_id, "unknown", "the node cannot read it")
+        return Check("disk", node.node_id, "unknown", "the node cannot determine its disk usage")
     found = f"{sized(node.disk_free_bytes)} of {sized(node.disk_total_bytes)} free"
-    found = f"{found}; the log takes {sized(node.log_bytes)}"
+    found = f"{found}; the log uses {sized(node.log_bytes)}"
     if not has_little_room(node):
         return Check("disk", node.node_id, "ok", found)
-    advice = "free space, or keep fewer records: quorumlog topic alter, topic trim, log.retention_bytes"
+    advice = "free up space, or retain less: quorumlog topic alter, topic trim, log.retention_bytes"
     if largest:
-        advice += "; most are in " + ", ".join(f"{name} ({sized(size)})" for name, size in largest)
+        advice += "; largest topics: " + ", ".join(f"{name} ({sized(size)})" for name, size in largest)
     is_full = node.disk_free_bytes < DISK_BYTES_FAILED
     return Check("disk", node.node_id, "failed" if is_full else "warning", found, advice)
 
 
 def _copies(node: NodeStatus) -> Check:
-    found = f"it would start on an old copy of its data directory: {node.copies_unnoticed}"
+    found = f"cannot detect a stale copy of its data directory: {node.copies_unnoticed}"
     advice = "never restore a copy of it; keep the directory on ext4, xfs or btrfs"
     return Check("copies", node.node_id, "warning", found, advice)
 
@@ -456,7 +467,7 @@ def _http(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
     elif probe.code == 200:
         yield Check("http", node.node_id, "ok", f"{probe.address} is ready")
     elif probe.code == 0:
-        found = f"{probe.address} does not answer: {probe.text}"
+        found = f"{probe.address} is unreachable: {probe.text}"
         yield Check(
             "http",
             node.node_id,

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from importlib import metadata
 
 from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, cluster_status, node_status
@@ -15,7 +17,7 @@ from quorumlog.client.connection.link import Link
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.grpc.link import GrpcLink
 from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, has_little_room
-from quorumlog.command.shell.node_http import get
+from quorumlog.command.shell.node_http import METRICS_BYTES, get
 from quorumlog.proto import service_pb2
 
 _ANSWER_S = 3.0  # including the connection
@@ -26,6 +28,9 @@ _PEERS_MS = 1_000
 _ROUND_TRIPS = 5  # the fastest counts
 _TEXT_BYTES = 16_384
 _LARGEST = 3
+_TABLE_METRIC = re.compile(
+    r'^quorumlog_state_table_(used|limit)\{table="([^"]+)"\} ([\d.e+]+)\n', re.MULTILINE
+)
 
 
 async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
@@ -53,6 +58,7 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         speaks_tls=tls is not None,
         certificate_expires_ms=_expires_ms(tls) if tls is not None and tls.cert else 0,
         closed_ports=await _closed([each for node in nodes for each in node.kafka_addresses]),
+        table_usage=await asyncio.to_thread(_table_usage, served, tls),
         largest=await _largest(addresses, tls) if is_scarce else (),
     )
 
@@ -156,6 +162,18 @@ def _ready(node: NodeStatus, tls: Tls | None) -> HttpProbe:
         why = getattr(error, "strerror", None) or str(error) or type(error).__name__
         return HttpProbe(node.node_id, node.http_address, 0, why)
     return HttpProbe(node.node_id, node.http_address, status, text)
+
+
+def _table_usage(nodes: Sequence[NodeStatus], tls: Tls | None) -> tuple[tuple[str, int, int], ...]:
+    """Return the name, usage and limit of the state tables, from the metrics of a node with the alarm."""
+    for node in nodes:
+        if any(alarm.startswith("TABLE_NEARLY_FULL") for alarm in node.alarms):
+            with suppress(OSError):
+                _, text = get(node.http_address, "/metrics", tls, METRICS_BYTES)
+                found = {(kind, name): int(float(value)) for kind, name, value in _TABLE_METRIC.findall(text)}
+                names = [name for kind, name in found if kind == "limit" and ("used", name) in found]
+                return tuple((name, found["used", name], found["limit", name]) for name in names)
+    return ()
 
 
 def _expires_ms(tls: Tls) -> int:

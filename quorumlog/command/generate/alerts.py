@@ -78,15 +78,15 @@ CLUSTER_ALERTS: Final = (
 (max by (cluster) (quorumlog_has_leader)
   or max by (cluster) (up{{job="{JOB}"}}) * 0) == 0""",
         "30s",
-        "No node leads, so all writes fail",
-        "No node of {{ $labels.cluster }} that answers knows a leader. Committed records can still be read.",
+        "The cluster has no leader, so all writes fail",
+        "No reachable node of {{ $labels.cluster }} has a leader. Committed records can still be read.",
     ),
     Alert(
         "QuorumlogNodeDown",
         "warning",
         f'up{{job="{JOB}"}} == 0',
         "2m",
-        "{{ $labels.instance }} does not answer",
+        "{{ $labels.instance }} is down",
         "Prometheus has not reached {{ $labels.instance }} for two minutes.",
     ),
     Alert(
@@ -96,32 +96,32 @@ CLUSTER_ALERTS: Final = (
 sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voters) / 2) + 1
   and max by (cluster) (quorumlog_voters) > 2""",
         "5m",
-        "If one more node fails, all writes fail",
-        "Only {{ $value }} nodes of {{ $labels.cluster }} vote: a bare majority, or less.",
+        "One more node failure loses quorum",
+        "Only {{ $value }} voters of {{ $labels.cluster }} are up, which is a bare majority or less.",
     ),
     Alert(
         "QuorumlogNodeCutOff",
         "warning",
         "quorumlog_has_leader == 0 and on (cluster) max by (cluster) (quorumlog_has_leader) == 1",
         "1m",
-        "{{ $labels.instance }} does not hear the leader",
-        "The other nodes have a leader. {{ $labels.instance }} serves neither writes nor current reads.",
+        "{{ $labels.instance }} cannot reach the leader",
+        "The other nodes have a leader. {{ $labels.instance }} serves neither writes nor up-to-date reads.",
     ),
     Alert(
         "QuorumlogNodeNotVoting",
         "warning",
         "quorumlog_is_voter == 0",
         "15m",
-        "{{ $labels.instance }} does not vote",
-        "Its copies do not count towards a majority: it has to be added, or has not caught up.",
+        "{{ $labels.instance }} is not a voter",
+        "It does not count towards quorum: it has not been added yet, or is still catching up.",
     ),
     Alert(
         "QuorumlogNodeRefused",
         "warning",
         'quorumlog_alarm{alarm="refused"} == 1',
         "1m",
-        "The other nodes refuse {{ $labels.instance }}",
-        "It is not a member, or its directory has forgotten what it confirmed.",
+        "The other nodes reject {{ $labels.instance }}",
+        "It is not a member, or its data directory has lost acknowledged entries.",
     ),
     Alert(
         "QuorumlogKeyMissing",
@@ -129,15 +129,15 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         'quorumlog_alarm{alarm="key_missing"} == 1',
         "1m",
         "{{ $labels.instance }} lacks the encryption key",
-        "It stores its copies, but it can neither serve new records nor lead.",
+        "It still replicates the log, but cannot serve new records or become leader.",
     ),
     Alert(
         "QuorumlogKeyNotShared",
         "warning",
         'quorumlog_alarm{alarm="key_not_shared"} == 1',
         "1m",
-        "{{ $labels.instance }} cannot begin to encrypt",
-        "A member lacks the key or does not respond. New records are refused, or stored plain.",
+        "{{ $labels.instance }} cannot enable encryption",
+        "A member lacks the key or does not respond. New records are rejected, or stored unencrypted.",
     ),
     Alert(
         "QuorumlogKeyRotationDue",
@@ -152,8 +152,8 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "warning",
         'max by (cluster) (quorumlog_alarm{alarm="table_nearly_full"}) == 1',
         "1m",
-        "A table of the cluster's state is 80% full",
-        "New entries are refused at its limit. `quorumlog doctor` names the table.",
+        "A state table is 80% full",
+        "New entries are rejected once it is full. `quorumlog doctor` names the table.",
     ),
     Alert(
         "QuorumlogLogTimeAhead",
@@ -168,7 +168,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "warning",
         "max by (cluster) (increase(quorumlog_leader_changes_total[15m])) > 3",
         "",
-        "The leader changes again and again",
+        "The leader changes frequently",
         "{{ $value | humanize }} changes in 15 minutes. Writes wait for each election.",
     ),
     Alert(
@@ -176,8 +176,8 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "warning",
         "max by (cluster, peer) (quorumlog_replication_lag_entries) > 10000",
         "5m",
-        "{{ $labels.peer }} lacks many entries",
-        "{{ $labels.peer }} lacks {{ $value | humanize }} entries that the leader has. "
+        "{{ $labels.peer }} has a high replication lag",
+        "{{ $labels.peer }} is {{ $value | humanize }} entries behind the leader. "
         "The loss of another node may stop writes.",
     ),
     Alert(
@@ -185,7 +185,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "warning",
         "quorumlog_is_stale == 1 and on (cluster) min by (cluster) (quorumlog_is_stale) == 0",
         "5m",
-        "{{ $labels.instance }} is not fit to serve reads",
+        "{{ $labels.instance }} is too stale to serve reads",
         "It lags behind the leader or cannot reach it. Clients read from the other nodes.",
     ),
     Alert(
@@ -205,7 +205,7 @@ HOST_ALERTS: Final = (
         'quorumlog_alarm{alarm="disk_full"} == 1',
         "",
         "The disk of {{ $labels.instance }} is full",
-        "It refuses writes until there is room. Reads go on, and nothing is lost.",
+        "The node rejects writes until space is freed. Reads continue, and no data is lost.",
     ),
     Alert(
         "QuorumlogDiskNearlyFull",
@@ -220,8 +220,8 @@ HOST_ALERTS: Final = (
         "critical",
         'quorumlog_alarm{alarm="disk_stalled"} == 1',
         "",
-        "The disk of {{ $labels.instance }} does not answer",
-        "A sync of its log has not returned for seconds. A leader hands over, if the others can go on.",
+        "The disk of {{ $labels.instance }} is stalled",
+        "An fsync has been hanging for seconds. A leader steps down if the other nodes have quorum.",
     ),
     Alert(
         "QuorumlogSlowFsync",
@@ -229,7 +229,7 @@ HOST_ALERTS: Final = (
         f"{FSYNC_P99.record} > 0.1",
         "10m",
         "The disk of {{ $labels.instance }} is slow",
-        "One sync in a hundred takes {{ $value | humanizeDuration }} or more. Every write waits for syncs.",
+        "The p99 fsync latency is {{ $value | humanizeDuration }}. Every write waits for an fsync.",
     ),
     Alert(
         "QuorumlogDamageFound",
@@ -238,8 +238,8 @@ HOST_ALERTS: Final = (
 increase(quorumlog_checksum_failures_total[1h]) > 0
   or quorumlog_checksum_failures_total > 0 unless quorumlog_checksum_failures_total offset 1h""",
         "",
-        "{{ $labels.instance }} has found damaged data",
-        "It never serves such data, and fetches a good copy from another node. Its disk may be failing.",
+        "{{ $labels.instance }} has detected data corruption",
+        "It never serves corrupt data, and repairs it from another node. Its disk may be failing.",
     ),
     Alert(
         "QuorumlogDamageStays",
@@ -247,7 +247,7 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         "quorumlog_damaged_files > 0",
         "10m",
         "{{ $labels.instance }} cannot repair its data",
-        "{{ $value }} damaged files have no good copy on any node that it reaches.",
+        "{{ $value }} corrupt files have no intact copy on any reachable node.",
     ),
     Alert(
         "QuorumlogScrubBehind",
@@ -262,23 +262,23 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         "warning",
         'quorumlog_alarm{alarm="overloaded"} == 1',
         "5m",
-        "{{ $labels.instance }} hears the others too late",
-        "This machine or another one has too little processor time, or the network is slow.",
+        "{{ $labels.instance }} receives peer messages late",
+        "This host or a peer is short of CPU, or the network is slow.",
     ),
     Alert(
         "QuorumlogLoopBlocked",
         "warning",
         'quorumlog_alarm{alarm="loop_blocked"} == 1',
         "",
-        "{{ $labels.instance }} stood still",
-        "Its event loop did not run for a second or more. A leader that stands still is replaced.",
+        "The event loop of {{ $labels.instance }} stalled",
+        "It was blocked for a second or more. A stalled leader is replaced.",
     ),
     Alert(
         "QuorumlogFewDescriptors",
         "warning",
         f'process_open_fds{{job="{JOB}"}} / process_max_fds{{job="{JOB}"}} > 0.8',
         "5m",
-        "{{ $labels.instance }} runs out of file descriptors",
+        "{{ $labels.instance }} is running out of file descriptors",
         "{{ $value | humanizePercentage }} of them are in use. At the limit, new connections fail.",
     ),
     Alert(
@@ -287,7 +287,7 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         "quorumlog_tls_certificate_expires_at_timestamp_seconds - time() < 14 * 86400",
         "5m",
         "The certificate of {{ $labels.instance }} expires soon",
-        "It is valid for another {{ $value | humanizeDuration }}. Then no client and no node can connect.",
+        "It expires in {{ $value | humanizeDuration }}. After that, clients and peers cannot connect.",
     ),
 )
 
@@ -300,8 +300,8 @@ WORK_ALERTS: Final = (
   and {GROUP_LAG.record} > 60 * {GROUP_INPUT.record}
   and deriv({GROUP_LAG.record}[15m]) > 0""",
         "15m",
-        "Group {{ $labels.group }} falls behind",
-        "It lacks {{ $value | humanize }} records, more than come in a minute, and the number grows.",
+        "Group {{ $labels.group }} is falling behind",
+        "Its lag is {{ $value | humanize }} records, which is more than a minute of input, and is growing.",
     ),
     Alert(
         "QuorumlogJobsGivenUp",
@@ -311,8 +311,8 @@ sum by (cluster, group) (
   max by (cluster, group, reason) (quorumlog_queue_given_up_total)
   - max by (cluster, group, reason) (min_over_time(quorumlog_queue_given_up_total[15m]))) > 0""",
         "",
-        "Queue {{ $labels.group }} gives up jobs",
-        "{{ $value | humanize }} jobs failed too often or became too old in the last 15 minutes.",
+        "Queue {{ $labels.group }} has dead-lettered or expired jobs",
+        "{{ $value | humanize }} jobs used all their attempts or expired in the last 15 minutes.",
     ),
     Alert(
         "QuorumlogCleanerFails",
@@ -321,16 +321,16 @@ sum by (cluster, group) (
 sum by (cluster) (increase(quorumlog_cleaner_failures_total[1h])) > 5
 or max by (cluster) (quorumlog_alarm{alarm="cleaner_blocked"}) > 0""",
         "",
-        "Topics are not cleaned",
-        "Compaction or retention of {{ $labels.cluster }} fails again and again, so its disks fill up.",
+        "The log cleaner is failing",
+        "Compaction or retention of {{ $labels.cluster }} keeps failing, so its disks will fill up.",
     ),
     Alert(
         "QuorumlogRedactionWaits",
         "warning",
         "max by (cluster) (quorumlog_redacted_records) > 0",
         "1d",
-        "Redacted records are still on disks",
-        "{{ $value }} redacted records cannot be read any more, but their bytes are still there after a day.",
+        "Redacted records are still on disk",
+        "{{ $value }} redacted records are unreadable, but have not been erased from disk after a day.",
     ),
 )
 

@@ -63,11 +63,11 @@ async def prometheus(options: Options) -> int:
         status = await client.status()
     nodes = {node.node_id: node.http_address for node in status.nodes if node.http_address}
     if not nodes:
-        complain("error: no node that answers serves metrics\nhint: set http.listen on each node")
+        complain("error: no reachable node serves metrics\nhint: set http.listen on each node")
         return 1
     for node in status.nodes:
         if not node.http_address:
-            note(f"note: {node.node_id} is left out: {_why_left_out(node)}")
+            note(f"note: {node.node_id} is omitted: {_why_left_out(node)}")
     tls = tls_of(options)
     if tls is not None and not tls.cert:
         complain("error: Prometheus needs a client certificate\nhint: use --cert and --cert-key")
@@ -78,7 +78,7 @@ async def prometheus(options: Options) -> int:
 
 
 def _why_left_out(node: NodeStatus) -> str:
-    return "http.listen is not set there" if node.reachable else f"it does not answer: {node.error}"
+    return "http.listen is not set" if node.reachable else f"unreachable ({node.error})"
 
 
 @command(

@@ -41,8 +41,8 @@ def _mean(metric: str, chosen: str, by: str) -> str:
 
 def _quantiles(metric: str, chosen: str) -> tuple[Query, ...]:
     return (
-        Query(_quantile(0.5, metric, chosen), "half within"),
-        Query(_quantile(0.99, metric, chosen), "99 % within"),
+        Query(_quantile(0.5, metric, chosen), "p50"),
+        Query(_quantile(0.99, metric, chosen), "p99"),
     )
 
 
@@ -59,25 +59,25 @@ OVERVIEW: Final = (
         query(f"max by (cluster, instance) (quorumlog_is_leader{{{_ALL}}}) == 1", "{{instance}}"),
         kind="stat",
         width=4,
-        about="1 for the node that leads. Without one, all writes fail.",
+        about="The current leader. Without a leader, all writes fail.",
     ),
     Panel(
-        "Nodes that answer",
+        "Nodes up",
         query(f'sum(up{{job="{JOB}", {_ALL}}})'),
         kind="stat",
         width=4,
     ),
     Panel(
-        "Nodes that may fail",
+        "Failures tolerated",
         query(f"sum(quorumlog_is_voter{{{_ALL}}}) - floor(max(quorumlog_voters{{{_ALL}}}) / 2) - 1"),
         kind="stat",
         width=4,
         alarming=1,
         low_is_bad=True,
-        about="So many can be lost before writes stop. Choose one cluster to read it.",
+        about="How many more nodes can fail before quorum is lost. Select a single cluster.",
     ),
     Panel(
-        "Alerts that fire",
+        "Firing alerts",
         query(f'count(ALERTS{{alertname=~"Quorumlog.*", alertstate="firing", {_ALL}}}) or vector(0)'),
         kind="stat",
         width=4,
@@ -100,33 +100,33 @@ OVERVIEW: Final = (
             Query(f"sum({_rate('quorumlog_bytes_out_total', _ALL)})", "out"),
         ),
         unit="Bps",
-        about="As they are stored: compressed, if producers compress.",
+        about="Stored size, after any compression by producers.",
     ),
     Panel(
-        "Time of a write",
+        "Write latency",
         _quantiles("quorumlog_append_duration_seconds", _ALL),
         unit="s",
-        about="At the leader, from its log until the entry is applied. Clients add the network.",
+        about="Measured at the leader, from append to apply. It excludes the client's round trip.",
     ),
     Panel(
-        "Where a write spends its time",
+        "Write latency by stage",
         query(_mean("quorumlog_append_stage_duration_seconds", _ALL, "stage"), "{{stage}}"),
         unit="s",
         is_stacked=True,
-        about="Means. `sync`: the leader's disk. `replicate`: the others, if they are slower.",
+        about="Averages. `sync`: the leader's fsync. `replicate`: the additional wait for followers.",
     ),
     Panel(
-        "Entries that followers lack",
+        "Replication lag (entries)",
         query(f"max by (peer) (quorumlog_replication_lag_entries{{{_ALL}}})", "{{peer}}"),
         alarming=10_000,
     ),
     Panel(
-        "Records that groups have not committed",
+        "Consumer lag (records)",
         query(f"topk(10, sum by (group) (quorumlog_group_lag_records{{{_ALL}}} {_LEADS}))", "{{group}}"),
-        about="The ten groups that lack most.",
+        about="The ten groups with the highest lag.",
     ),
     Panel(
-        "Free disk",
+        "Free disk space",
         query(
             f"quorumlog_disk_free_bytes{{{_ALL}}} / quorumlog_disk_size_bytes{{{_ALL}}}",
             "{{instance}}",
@@ -138,54 +138,54 @@ OVERVIEW: Final = (
     Panel(
         "Alarms",
         query(f"sum by (instance, alarm) (quorumlog_alarm{{{_ALL}}}) > 0", "{{instance}} {{alarm}}"),
-        about="Empty: all is well.",
+        about="Empty if no alarm is raised.",
     ),
     Panel(
         "Elections",
         query(f"max(increase(quorumlog_leader_changes_total{{{_ALL}}}[$__rate_interval]))", "changes"),
-        about="How often another leader was seen.",
+        about="The number of leader changes.",
     ),
 )
 
 NODE: Final = (
-    Panel("Processor", query(_rate("process_cpu_seconds_total", _PROCESS), "{{instance}}"), "percentunit"),
+    Panel("CPU", query(_rate("process_cpu_seconds_total", _PROCESS), "{{instance}}"), "percentunit"),
     Panel("Memory", query(f"process_resident_memory_bytes{{{_PROCESS}}}", "{{instance}}"), "bytes"),
     Panel(
-        "Lag of the event loop",
+        "Event loop lag (p99)",
         query(_quantile(0.99, "quorumlog_loop_lag_seconds", _NODE, "instance"), "{{instance}}"),
         "s",
-        about="99 % of the measurements are below. Heartbeats and requests wait for the loop.",
+        about="Heartbeats and requests wait for the loop.",
         alarming=0.1,
     ),
     Panel(
-        "Syncs of the log",
+        "Fsync latency (p99)",
         query(_quantile(0.99, "quorumlog_fsync_duration_seconds", _NODE, "instance"), "{{instance}}"),
         "s",
-        about="99 % take less. Every write waits for one.",
+        about="Every write waits for an fsync.",
         alarming=0.1,
     ),
     Panel(
-        "Log on disk",
+        "Log size",
         query(f"quorumlog_disk_bytes{{{_NODE}}} + quorumlog_archive_bytes{{{_NODE}}}", "{{instance}}"),
         "bytes",
     ),
-    Panel("Free on disk", query(f"quorumlog_disk_free_bytes{{{_NODE}}}", "{{instance}}"), "bytes"),
+    Panel("Free disk space", query(f"quorumlog_disk_free_bytes{{{_NODE}}}", "{{instance}}"), "bytes"),
     Panel(
-        "Committed entries that are not applied",
+        "Apply lag (entries)",
         query(
             f"quorumlog_known_commit_index{{{_NODE}}} - quorumlog_applied_index{{{_NODE}}}", "{{instance}}"
         ),
-        about="How far readers of this node are behind.",
+        about="Committed entries that readers of this node cannot see yet.",
         alarming=1_000,
     ),
     Panel(
-        "Sessions with other nodes",
+        "Connected peers",
         query(f"sum by (instance) (quorumlog_peer_connected{{{_NODE}}})", "{{instance}}"),
     ),
     Panel(
-        "Damaged places found",
+        "Checksum failures",
         query(f"quorumlog_checksum_failures_total{{{_NODE}}}", "{{instance}}"),
-        about="Since the node started. It repairs them from other nodes.",
+        about="Since the node started. It repairs corrupt data from other nodes.",
         alarming=1,
     ),
     Panel(
@@ -195,13 +195,13 @@ NODE: Final = (
         is_stacked=True,
     ),
     Panel(
-        "Time of a request",
+        "Request latency (p99)",
         query(_quantile(0.99, "quorumlog_request_duration_seconds", _NODE, "method"), "{{method}}"),
         "s",
-        about="99 % take less.",
+        about="By method.",
     ),
     Panel(
-        "Requests that fail",
+        "Failed requests",
         query(
             f"sum by (code) ({_rate('quorumlog_request_duration_seconds_count', _FAILED)})",
             "{{code}}",
@@ -234,7 +234,7 @@ TOPICS: Final = (
         ),
         "cps",
         is_stacked=True,
-        about="The ten topics that get most.",
+        about="The ten busiest topics.",
     ),
     Panel(
         "Bytes in",
@@ -247,10 +247,10 @@ TOPICS: Final = (
         query(f"topk(10, sum by (topic) ({_rate('quorumlog_records_out_total', _TOPICS)}))", "{{topic}}"),
         "cps",
         is_stacked=True,
-        about="Of all nodes together: followers serve readers, too.",
+        about="Summed over all nodes, because followers also serve reads.",
     ),
     Panel(
-        "Records that can be read",
+        "Retained offsets",
         query(
             "topk(10, sum by (topic) ("
             f"max by (topic, partition) (quorumlog_log_end_offset{{{_TOPICS}}})"
@@ -266,15 +266,15 @@ TOPICS: Final = (
             "{{topic}}/{{partition}}",
         ),
         "cps",
-        about="One that stands out has a key that stands out.",
+        about="A hot partition usually indicates a hot key.",
     ),
     Panel(
-        "Topics without series",
+        "Topics omitted from metrics",
         query(f"max(quorumlog_metrics_omitted_topics{{{_ALL}}})", "topics"),
-        about="A node shows at most 1,000 topics.",
+        about="A node exports at most 1,000 topics.",
     ),
     Panel(
-        "Cleaner: bytes",
+        "Cleaner throughput",
         (
             Query(f"sum({_rate('quorumlog_cleaner_read_bytes_total', _ALL)})", "read"),
             Query(f"sum({_rate('quorumlog_cleaner_written_bytes_total', _ALL)})", "written"),
@@ -283,20 +283,20 @@ TOPICS: Final = (
         about="Compaction, and moving old records out of the log.",
     ),
     Panel(
-        "Cleaner: not compacted yet",
+        "Compaction backlog",
         query(f"sum(quorumlog_cleaner_waiting_bytes{{{_ALL}}})", "bytes"),
         "bytes",
     ),
     Panel(
-        "Redacted records still on disks",
+        "Redacted records still on disk",
         query(f"max(quorumlog_redacted_records{{{_ALL}}})", "records"),
-        about="They cannot be read any more.",
+        about="They are already unreadable.",
     ),
 )
 
 GROUPS: Final = (
     Panel(
-        "Records not committed",
+        "Consumer lag (records)",
         query(
             f"sum by (group, topic) (quorumlog_group_lag_records{{{_GROUPS}}} {_LEADS})",
             "{{group}} {{topic}}",
@@ -309,23 +309,24 @@ GROUPS: Final = (
         width=12,
     ),
     Panel(
-        "Changes of members and assignment",
+        "Rebalances and membership changes",
         query(
             f"max by (group) (increase(quorumlog_group_changes_total{{{_GROUPS}}}[$__rate_interval]))",
             "{{group}}",
         ),
-        about="Partitions that move pause. Changes that never end mean consumers that come and go.",
+        about="A partition pauses while it is reassigned. Constant changes indicate unstable consumers.",
     ),
     Panel(
-        "Jobs of queues",
+        "Queue jobs by state",
         query(f"sum by (group, state) (quorumlog_queue_records{{{_GROUPS}}})", "{{group}} {{state}}"),
         is_stacked=True,
     ),
     Panel(
-        "Jobs that fail",
+        "Failed jobs",
         (
             Query(
-                f"sum by (group) ({_rate('quorumlog_queue_redeliveries_total', _GROUPS)})", "{{group}} again"
+                f"sum by (group) ({_rate('quorumlog_queue_redeliveries_total', _GROUPS)})",
+                "{{group}} redelivered",
             ),
             Query(
                 f"max by (group, reason) ({_rate('quorumlog_queue_given_up_total', _GROUPS)})",
@@ -333,29 +334,29 @@ GROUPS: Final = (
             ),
         ),
         "cps",
-        about="`again`: after a failed attempt. `dead`: after the last one.",
+        about="`redelivered`: after a failed attempt. `dead`: after the last one.",
     ),
     Panel(
-        "Clients held back by quotas",
+        "Throttled time",
         query(
             f"sum by (clients, kind) ({_rate('quorumlog_throttled_seconds_total', _ALL)})",
             "{{clients}} {{kind}}",
         ),
         "s",
-        about="Seconds of waiting in each second, of all clients together.",
+        about="Seconds of throttling per second, summed over all clients.",
         width=12,
     ),
     Panel(
         "Quotas",
         query(f"max by (clients, kind) (quorumlog_quota_limit{{{_ALL}}})", "{{clients}} {{kind}}"),
-        about="What each client may do in a second.",
+        about="The limit per client and second.",
         width=12,
     ),
 )
 
 DASHBOARDS: Final[Mapping[str, Json]] = {
     "overview": dashboard("overview", "The whole cluster at a glance.", (_CLUSTER,), OVERVIEW),
-    "node": dashboard("node", "Processes, disks and requests of nodes.", (_CLUSTER, _INSTANCE), NODE),
-    "topics": dashboard("topics", "Traffic of topics, and the cleaner.", (_CLUSTER, _TOPIC), TOPICS),
+    "node": dashboard("node", "Resource usage and requests by node.", (_CLUSTER, _INSTANCE), NODE),
+    "topics": dashboard("topics", "Topic traffic and the log cleaner.", (_CLUSTER, _TOPIC), TOPICS),
     "groups": dashboard("groups", "Consumer groups, queues and quotas.", (_CLUSTER, _GROUP), GROUPS),
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Sequence
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
 import click
@@ -19,12 +20,23 @@ from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import seconds
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, OneOf, command
-from quorumlog.command.terminal.output import counted, note, print_structured, print_table, say
+from quorumlog.command.terminal.output import (
+    complain,
+    counted,
+    exact_duration,
+    note,
+    print_structured,
+    print_table,
+    say,
+)
+from quorumlog.proto.delays import PREFIX
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe_groups import Group as ConsumerGroup
-    from quorumlog.client.admin.describe_groups import GroupEvent, GroupPartition
+    from quorumlog.client.admin.describe_groups import GroupEvent, GroupPartition, GroupSummary
+    from quorumlog.client.aio import AsyncClient
 
+_DESCRIBED_AT_ONCE = 32  # concurrent requests of `group ls`
 _QUEUE_OPTIONS = (
     "max_attempts",
     "dead_letters",
@@ -42,16 +54,36 @@ _several = click.argument("groups", nargs=-1, required=True, metavar="GROUP", sh
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog group ls")
 async def list_groups(options: Options) -> int:
     """List consumer groups."""
+    import asyncio
+
     async with client_of(options) as client:
         groups = await client.list_groups(consistency=options.consistency)
-    if print_structured(groups, options.output):
-        return 0
+        if print_structured(groups, options.output):
+            return 0
+        rows = []
+        for first in range(0, len(groups), _DESCRIBED_AT_ONCE):
+            some = groups[first : first + _DESCRIBED_AT_ONCE]
+            rows += await asyncio.gather(*(_list_row(client, each, options) for each in some))
     if not groups:
-        note("no consumer groups yet; a consumer makes one: quorumlog consume TOPIC -g GROUP")
+        note("no consumer groups yet; a consumer creates one: quorumlog consume TOPIC -g GROUP")
         return 0
-    rows = [[group.name, group.kind, group.members, group.partitions, group.lag] for group in groups]
-    print_table(["GROUP", "KIND", "MEMBERS", "PARTITIONS", "LAG"], rows)
+    print_table(["GROUP", "KIND", "STATE", "MEMBERS", "PARTITIONS", "LAG"], rows)
     return 0
+
+
+async def _list_row(client: AsyncClient, summary: GroupSummary, options: Options) -> list[object]:
+    """Return a row of `group ls`. Only an ordered group without members needs no further request."""
+    from quorumlog.client.base.errors import PermissionDenied, UnknownGroup
+
+    name, kind = summary.name, summary.kind
+    if kind == "ordered" and not summary.members:
+        return [name, kind, "empty", 0, summary.partitions, summary.lag]
+    try:
+        group = await client.describe_group(name, consistency=options.consistency)
+    except (PermissionDenied, UnknownGroup):
+        return [name, kind, "-", summary.members, summary.partitions, summary.lag]
+    partitions = sum(not each.topic.startswith(PREFIX) for each in group.partitions)
+    return [name, kind, _state(group), len(group.members), partitions, _lag_text(group.partitions)]
 
 
 @command("describe", "", OUTPUT, CONSISTENCY, CONNECTION, example="quorumlog group describe billing")
@@ -64,6 +96,7 @@ async def describe(options: Options) -> int:
         return 0
     if group.queue is not None:
         describe_queue(group)
+        _print_summary(group)
         return 0
     names = {member.member_id: member.name for member in group.members}
     titles = ["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "COMMITTED", "MEMBER"]
@@ -73,7 +106,7 @@ async def describe(options: Options) -> int:
             each.partition,
             each.offset,
             each.end,
-            each.lag,
+            _lag_text([each]),
             _time(each.committed_ms) if each.committed_ms else None,
             names.get(each.member_id),
             each.start,
@@ -87,9 +120,9 @@ async def describe(options: Options) -> int:
     print_table(titles, [row[: len(titles)] for row in rows])
     busy = {each.member_id for each in group.partitions}
     idle = [member.name for member in group.members if member.member_id not in busy]
-    note(f"{counted(len(group.members), 'member')}; new partitions begin at: {group.start}")
+    _print_summary(group)
     if idle:
-        note(f"without a partition: {', '.join(idle)}")
+        note(f"idle members: {', '.join(idle)}")
     return 0
 
 
@@ -104,6 +137,7 @@ async def explain(options: Options) -> int:
     rows = [
         [_time(event.time_ms), event.kind, event.member, _places(event), event.reason]
         for event in group.events
+        if not event.topic.startswith(PREFIX)
     ]
     print_table(["TIME", "EVENT", "MEMBER", "PARTITIONS", "REASON"], rows)
     for line in _waits(group):
@@ -135,16 +169,21 @@ async def lag(options: Options) -> int:
         {
             "group": group.name,
             "topic": topic,
-            "lag": sum(lags),
-            "highest": max(lags),
+            "lag": sum(each.lag for each in partitions),
+            "highest": max(each.lag for each in partitions),
             "seconds": _waiting_s(group, topic, now_ms),
         }
         for group in groups
-        for topic, lags in _lags(group).items()
+        for topic, partitions in _by_topic(group).items()
     ]
     if not print_structured(found, options.output):
         titles = ["GROUP", "TOPIC", "LAG", "HIGHEST PARTITION", "SECONDS"]
-        print_table(titles, [list(each.values()) for each in found])
+        print_table(titles, [row for group in groups for row in _lag_rows(group, now_ms)])
+    for group in groups:
+        if unknown := sum(not each.has_lag for each in group.partitions):
+            complain(
+                f"warning: lag of {group.name} is unknown in {counted(unknown, 'partition')}: no commit yet"
+            )
     return code
 
 
@@ -235,7 +274,7 @@ async def configure(options: Options) -> int:
         group = await client.describe_group(options.group)
     if group.queue is None:
         warn_ignored(f"on {group.name}: it is not a queue", *_QUEUE_OPTIONS)
-    say(f"{group.name}: start {group.start}, assignor {group.assignor}")
+    say(f"updated group {group.name} ({_settings(group)})")
     return 0
 
 
@@ -276,12 +315,79 @@ def _weights(given: Sequence[str]) -> dict[str, int] | None:
     return weights or None
 
 
-def _lags(group: ConsumerGroup) -> dict[str, list[int]]:
-    """Return the lag of each partition, by topic."""
-    found: dict[str, list[int]] = {}
+def _by_topic(group: ConsumerGroup) -> dict[str, list[GroupPartition]]:
+    found: dict[str, list[GroupPartition]] = {}
     for each in group.partitions:
-        found.setdefault(each.topic, []).append(each.lag)
+        found.setdefault(each.topic, []).append(each)
     return found
+
+
+def _lag_text(partitions: Sequence[GroupPartition]) -> str:
+    """Format the total lag: "-" if it is unknown, and a lower bound if it is partly unknown."""
+    total = sum(each.lag for each in partitions)
+    if all(each.has_lag for each in partitions):
+        return str(total)
+    return f">={total}" if total else "-"
+
+
+def _lag_rows(group: ConsumerGroup, now_ms: int) -> list[list[object]]:
+    """Return the rows of `group lag`. A queue's internal topic appears only while it has due jobs."""
+    rows: list[list[object]] = []
+    for topic, partitions in _by_topic(group).items():
+        total, highest = _lag_text(partitions), max(each.lag for each in partitions)
+        name = "(due jobs)" if topic.startswith(PREFIX) else topic
+        if total == "-":
+            rows.append([group.name, name, "-", "-", "-"])
+        elif highest or name == topic:
+            rows.append([group.name, name, total, highest, _waiting_s(group, topic, now_ms)])
+    return rows
+
+
+def _state(group: ConsumerGroup) -> str:
+    """Return "paused", "empty", "rebalancing" or "stable"."""
+    if group.queue is not None and group.queue.paused_for_ms != 0:
+        return "paused"
+    if not group.members:
+        return "empty"
+    if group.kind == "queue":  # its workers share all partitions
+        return "stable"
+    patterns = {topic for member in group.members for topic in member.topics}
+    unowned = {each.topic for each in group.partitions if not each.member_id and each.stopped_at is None}
+    is_assigning = any(fnmatchcase(topic, pattern) for topic in unowned for pattern in patterns)
+    return (
+        "rebalancing" if is_assigning or any(each.next_member_id for each in group.partitions) else "stable"
+    )
+
+
+def _settings(group: ConsumerGroup) -> str:
+    """Return a group's settings, named like the options of `group set`. Unset limits are omitted."""
+    expiry_ms = group.expires_after_ms
+    settings: dict[str, object] = {
+        "start": group.start,
+        "assignor": group.assignor,
+        "expires-after": "default"
+        if expiry_ms is None
+        else exact_duration(expiry_ms)
+        if expiry_ms
+        else "never",
+        "stall": group.stall_ms and exact_duration(group.stall_ms),
+    }
+    if (queue := group.queue) is not None:
+        settings |= {
+            "max-attempts": queue.max_attempts,
+            "dead-letters": queue.dead_letters or "none",
+            "handler-timeout": exact_duration(queue.handler_timeout_ms),
+            "max-in-flight": queue.max_in_flight,
+            "max-per-second": queue.max_per_second,
+            "max-age": queue.max_age_ms and exact_duration(queue.max_age_ms),
+            **{f"weight {topic}": weight for topic, weight in sorted(queue.weights.items())},
+        }
+    return ", ".join(f"{name}={value}" for name, value in settings.items() if value)
+
+
+def _print_summary(group: ConsumerGroup) -> None:
+    note(f"kind: {group.kind}, state: {_state(group)}, members: {len(group.members)}")
+    note(f"settings: {_settings(group)}")
 
 
 def _waiting_s(group: ConsumerGroup, topic: str, now_ms: int) -> int:
@@ -293,11 +399,14 @@ def _waiting_s(group: ConsumerGroup, topic: str, now_ms: int) -> int:
 def _waits(group: ConsumerGroup) -> list[str]:
     """Return what keeps partitions from being read now."""
     names = {member.member_id: member.name for member in group.members}
-    lines = [why for each in group.partitions if (why := _why_waiting(each, names))]
+    partitions = [each for each in group.partitions if not each.topic.startswith(PREFIX)]
+    lines = [why for each in partitions if (why := _why_waiting(each, names))]
     if not group.members:
         lines.append("no consumer is running")
-    free = Counter(each.topic for each in group.partitions if not each.member_id and each.stopped_at is None)
-    if group.members:
+    free = Counter(each.topic for each in partitions if not each.member_id and each.stopped_at is None)
+    if group.queue is not None and group.queue.paused_for_ms != 0:
+        lines.append("the queue is paused")
+    if group.members and group.queue is None:
         lines += [
             f"{topic}: {counted(count, 'partition')} without a consumer" for topic, count in free.items()
         ]
@@ -307,9 +416,9 @@ def _waits(group: ConsumerGroup) -> list[str]:
 def _why_waiting(each: GroupPartition, names: dict[int, str]) -> str | None:
     place = f"{each.topic}/{each.partition}"
     if each.stopped_at is not None:
-        return f"{place}: the record at offset {each.stopped_at} is gone; go on: quorumlog group seek"
+        return f"{place}: the record at offset {each.stopped_at} was deleted; to resume: quorumlog group seek"
     if each.next_member_id:
-        return f"{place}: {names.get(each.member_id)} gives it to {names.get(each.next_member_id)}"
+        return f"{place}: rebalancing from {names.get(each.member_id)} to {names.get(each.next_member_id)}"
     return None
 
 

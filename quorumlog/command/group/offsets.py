@@ -85,7 +85,7 @@ async def seek(options: Options) -> int:
     if not print_structured(changes, options.output):
         print_table(["TOPIC", "PARTITION", "BEFORE", "OFFSET"], [list(each.values()) for each in changes])
     if not options.execute:
-        note("nothing was changed: add --execute")
+        note("dry run: add --execute to apply the change")
     return 0
 
 
@@ -100,7 +100,7 @@ async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition,
         offsets = _read(options.from_file)
         topics = options.topics or {place.topic for place in offsets}
         if missing := sorted(set(topics) - {place.topic for place in offsets}):
-            raise UnknownOption(f"--topic: the file has no offset of {', '.join(missing)}")
+            raise UnknownOption(f"--topic: the file has no offsets for {', '.join(missing)}")
         return {place: offset for place, offset in offsets.items() if place.topic in topics}
     where = parse_place(options.to, "--to")
     if isinstance(where, dt.datetime):
@@ -159,7 +159,7 @@ async def _check(client: AsyncClient, offsets: dict[TopicPartition, int]) -> Non
     from quorumlog.client.base.errors import InvalidRequest, UnknownPartition
 
     if not offsets:
-        raise InvalidRequest("offsets: the group has no partitions", hint="name a topic with --topic")
+        raise InvalidRequest("the group has no partitions", hint="name a topic with --topic")
     names = {place.topic for place in offsets}
     topics = {name: await client.describe_topic(name, consistency="linearizable") for name in sorted(names)}
     for (name, number), offset in offsets.items():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -10,15 +12,26 @@ from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, OUT
 from quorumlog.command.shell.completions import complete_groups
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
+from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.numbers import seconds
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import OneOf, command
-from quorumlog.command.terminal.output import counted, note, print_structured, print_table, say
+from quorumlog.command.terminal.output import (
+    counted,
+    exact_duration,
+    lasting,
+    note,
+    print_structured,
+    print_table,
+    say,
+)
+from quorumlog.proto.delays import PREFIX
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe_groups import Group
     from quorumlog.client.queue.view import QueuedRecord
 
+_SHOWN = 60  # characters of a key or value
 _one = click.argument("group", metavar="GROUP", shell_complete=complete_groups)
 
 
@@ -39,7 +52,8 @@ async def pause(options: Options) -> int:
     async with client_of(options) as client:
         for_ms = None if options.for_s is None else int(options.for_s * 1000)
         await client.pause_group(options.group, for_ms, options.reason)
-    say(f"{options.group}: paused; go on: quorumlog group resume {options.group}")
+    until = "" if for_ms is None else f" for {exact_duration(for_ms)}"
+    say(f"paused {options.group}{until}; to resume, run quorumlog group resume {shlex.quote(options.group)}")
     return 0
 
 
@@ -49,7 +63,7 @@ async def resume(options: Options) -> int:
     """Resume a paused queue."""
     async with client_of(options) as client:
         await client.resume_group(options.group)
-    say(f"{options.group}: resumed")
+    say(f"resumed {options.group}")
     return 0
 
 
@@ -97,7 +111,13 @@ def _row(each: QueuedRecord) -> list[Any]:
 
 
 def _text(content: bytes | None) -> str | None:
-    return None if content is None else content[:60].decode(errors="replace")
+    """Return the start of a key or value, with the Unicode escapes of JSON decoded."""
+    if content is None:
+        return None
+    if b"\\u" in content:
+        with suppress(ValueError):  # not JSON
+            return dumps(loads(content))[:_SHOWN]
+    return content[: 4 * _SHOWN].decode(errors="replace")[:_SHOWN]
 
 
 @command("redrive", "", CONFIRMATION, CONNECTION, example="quorumlog group redrive mail")
@@ -105,14 +125,14 @@ def _text(content: bytes | None) -> str | None:
 def redrive(options: Options) -> int:
     """Requeue each dead letter once, for this queue only."""
     name = options.group
-    code = declined(options, f"giving {name} its dead letters again", f"give {name} its dead letters again")
+    code = declined(options, f"requeuing the dead letters of {name}", f"requeue the dead letters of {name}")
     return run(_redrive, options) if code is None else code
 
 
 async def _redrive(options: Options) -> int:
     async with client_of(options) as client:
         moved = await client.redrive_group(options.group)
-    say(f"{options.group}: {counted(moved, 'dead letter')} moved back")
+    say(f"{options.group}: {counted(moved, 'dead letter')} requeued")
     return 0
 
 
@@ -123,12 +143,16 @@ def describe_queue(group: Group) -> None:
     rows = [
         [each.topic, each.partition, each.offset, each.end, each.lag, each.failed or None, each.stuck or None]
         for each in group.partitions
+        if not each.topic.startswith(PREFIX)
     ]
     print_table(["TOPIC", "PARTITION", "OFFSET", "END", "OPEN", "FAILED", "STUCK"], rows)
-    totals = f"delayed: {queue.delayed}, given up: {queue.dead}, expired: {queue.expired}"
-    note(f"a queue with {counted(len(group.members), 'consumer')}; {totals}")
-    then = f"then to {queue.dead_letters}" if queue.dead_letters else "then again and again"
-    note(f"attempts: {queue.max_attempts}, {then}")
+    totals = f"delayed: {queue.delayed}, dead letters: {queue.dead}, expired: {queue.expired}"
+    note(f"open: {group.lag}, {totals}")
+    if not rows:
+        note("no worker has subscribed to a topic yet, so jobs that are ready are not counted")
+    if not queue.dead_letters:
+        note("no dead-letter topic: failed jobs are retried indefinitely")
     if queue.paused_for_ms != 0:
-        why = f": {queue.pause_reason}" if queue.pause_reason else ""
-        note(f"paused{why}; go on: quorumlog group resume {group.name}")
+        until = "" if queue.paused_for_ms is None else f" for {lasting(queue.paused_for_ms)}"
+        why = f" ({queue.pause_reason})" if queue.pause_reason else ""
+        note(f"paused{until}{why}; to resume, run quorumlog group resume {shlex.quote(group.name)}")

@@ -59,7 +59,7 @@ def choose_input(path: str | None) -> Path:
     if path is not None:
         chosen = Path(path)
         if not _usable(chosen):
-            raise UnknownOption(f"--input: {path}: expected a readable file with content")
+            raise UnknownOption(f"--input: {path}: expected a readable, non-empty file")
         return chosen
     for candidate in (_FIRST_CHOICE, *sorted(_LOGS.glob("*.log")), *_own_texts()):
         if _usable(candidate):

@@ -178,7 +178,7 @@ class Trial:
             report.failover_ms = round((acknowledgements.new_leader_s - self._killed_s) * 1000, 1)
         report.skipped = len(self._input.skipped)
         for line in self._input.skipped:
-            _say(f"skipped line {line.number}: its {line.size} bytes exceed the limit of a record")
+            _say(f"skipped line {line.number}: its {line.size} bytes exceed the record size limit")
 
     async def _kill_leader_in_flight(
         self, producer: AsyncProducer, acknowledgements: Acknowledgements
@@ -226,7 +226,7 @@ class Trial:
             for node in self._nodes:
                 if not node.is_running and node.node_id not in gone:
                     gone.add(node.node_id)
-                    _say(f"node {node.node_id} has ended; see its log: {node.log}")
+                    _say(f"node {node.node_id} exited; see its log: {node.log}")
             try:
                 async with asyncio.timeout(0.5):
                     await stopping.wait()

@@ -93,7 +93,7 @@ class CsvFormat:
             raise ValueError(f"several columns have the name {twice[0][:40]!r}")
         if self._key_field not in (None, *names):
             raise ValueError(
-                f"there is no column {self._key_field!r} for --key-field, only {str(names)[:200]}"
+                f"--key-field: unknown column {self._key_field!r}; the columns are {str(names)[:200]}"
             )
         self._names = names
         if len(names) == 1:  # spreadsheets pad a title with delimiters

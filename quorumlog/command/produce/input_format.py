@@ -13,7 +13,7 @@ LETTERS = {
     "k": "key",
     "v": "value",
     "s": "value",
-    "p": "partition (empty: by key; without a key, in turn)",
+    "p": "partition (empty: by key, or round-robin without a key)",
     "T": "timestamp in ms (empty: now)",
     "h": "headers as name=value,...",
 }

@@ -23,7 +23,7 @@ class JsonFormat:
         if not isinstance(given, dict) or not {"value", "value_base64"} & given.keys():
             raise ValueError('expected an object with "value" or "value_base64", as consume -J prints it')
         if unknown := sorted(given.keys() - _IGNORED - _USED):
-            raise ValueError(f"there is no field {unknown[0]!r}; valid fields: {', '.join(sorted(_USED))}")
+            raise ValueError(f"unknown field {unknown[0]!r}; valid fields: {', '.join(sorted(_USED))}")
         stamp = given.get("timestamp_ms")
         if stamp is not None and not (isinstance(stamp, Number) and stamp.text.lstrip("-").isdecimal()):
             raise ValueError(f"timestamp_ms: expected a whole number, got {stamp!r}")

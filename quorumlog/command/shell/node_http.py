@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from quorumlog.client.connection.tls import Tls
 
 TIMEOUT_S: Final = 2.0
+METRICS_BYTES: Final = 16 << 20  # the most that is read of /metrics
 
 
 def get(address: str, path: str, tls: Tls | None, most: int) -> tuple[int, str]:

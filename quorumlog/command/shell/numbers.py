@@ -61,7 +61,7 @@ def node_count(text: str) -> int:
         raise click.BadParameter(f"expected 1 to {_NODES_MAX} nodes, got {text!r}")
     if count % 2 == 0:
         raise click.BadParameter(
-            f"{count} nodes survive no more failures than {count - 1}: choose an odd number"
+            f"{count} nodes tolerate no more failures than {count - 1}: choose an odd number"
         )
     return count
 

@@ -149,7 +149,7 @@ def parse_place(text: str, option: str) -> Bound:
     """
     found = parse_offset(text, option)
     if found.end is not None:
-        raise UnknownOption(f"{option}: expected one place, got {text!r}")
+        raise UnknownOption(f"{option}: expected a single position, got {text!r}")
     place = found.start
     if isinstance(place, dt.datetime) and (problem := _why_unsafe(text, place)):
         advice = "write a time as @2025-01-31T12:00+01:00, or `end` for all records"

@@ -21,6 +21,7 @@ from quorumlog.command.shell.ignored_options import warn_not_taken, warn_repeate
 from quorumlog.command.shell.options import Options, options_of
 from quorumlog.command.shell.usage_errors import nearest, no_such_command
 from quorumlog.command.terminal.output import be_quiet, log_to_stderr, say
+from quorumlog.command.terminal.wording import use_parameters
 
 Parameters = Sequence[click.Parameter]
 
@@ -104,6 +105,7 @@ class Command(click.Command):
         """Run the function; return the exit code."""
         assert self.callback is not None
         warn_not_taken(ctx)
+        use_parameters(self.params)
         options = options_of(ctx)
         be_quiet(bool(getattr(options, "quiet", False)))
         if getattr(options, "verbose", False):

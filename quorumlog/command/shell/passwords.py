@@ -28,16 +28,16 @@ def ask_password(user: str) -> str:
     """Ask for a user's password on the terminal. Raises UnknownOption if there is none."""
     if not sys.stdin.isatty():
         raise UnknownOption("--user needs a password: use --password-file, or set QUORUMLOG_PASSWORD")
-    return _ask(f"password of {user}: ")
+    return _ask(f"password for {user}: ")
 
 
 def new_password(user: str) -> str:
     """Ask twice on a terminal; otherwise read a line of standard input. Raises UnknownOption."""
     if not sys.stdin.isatty():
         return _first_line(sys.stdin.buffer, "stdin")
-    password = _ask(f"new password of {user}: ")
-    if password != _ask("again: "):
-        raise UnknownOption("the two passwords differ")
+    password = _ask(f"new password for {user}: ")
+    if password != _ask("repeat the password: "):
+        raise UnknownOption("the passwords do not match")
     return password
 
 

@@ -49,7 +49,7 @@ def save_profiles(profiles: Profiles) -> None:
 
     path = profile_path()
     if path is None:
-        raise UnknownOption("there is no home directory for the profiles: set XDG_CONFIG_HOME")
+        raise UnknownOption("no home directory found for the profiles: set XDG_CONFIG_HOME")
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=".profiles-")  # with mode 0600
     try:

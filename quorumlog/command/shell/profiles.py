@@ -55,7 +55,7 @@ class Profiles:
         near = difflib.get_close_matches(name, self.by_name, n=1)
         suggestion = f"; did you mean {near[0]}?" if near else ""
         raise UnknownOption(
-            f"there is no profile {name!r}{suggestion}",
+            f"unknown profile {name!r}{suggestion}",
             hint="list the profiles: quorumlog profile ls; create one: quorumlog profile create NAME -s ...",
         )
 

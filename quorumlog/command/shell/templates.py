@@ -87,8 +87,10 @@ class _Parser:
     def _field(self, at: int) -> tuple[Field, int]:
         letter = self.text[at : at + 1]
         if letter not in self.letters:
-            what = f"there is no %{letter}" if letter else "a % at the end must be %%"
-            raise ValueError(f"{what}; valid letters: {describe_letters(self.letters)}; %% is a percent sign")
+            what = f"unknown placeholder %{letter}" if letter else "a % at the end must be %%"
+            raise ValueError(
+                f"{what}; valid placeholders: {describe_letters(self.letters)}; %% is a percent sign"
+            )
         at += 1
         if letter not in "hd" or self.inner_letters is None or self.text[at : at + 1] != "{":
             return Field(letter), at
@@ -106,7 +108,7 @@ class _Parser:
         if match := _HEX.match(self.text, at):
             return bytes.fromhex(match[1]), match.end()
         raise ValueError(
-            rf"there is no \{self.text[at : at + 1]}; valid escapes: \n \r \t \0 \\ \{{ \}} \xHH"
+            rf"unknown escape \{self.text[at : at + 1]}; valid escapes: \n \r \t \0 \\ \{{ \}} \xHH"
         )
 
 

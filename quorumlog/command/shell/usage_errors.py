@@ -35,7 +35,7 @@ def explain(error: click.UsageError) -> str:
 
 def no_such_command(word: str, known: Iterable[str]) -> str:
     """Return the message for an unknown command."""
-    return f"there is no command {word!r}{nearest(word, known)}"
+    return f"unknown command {word!r}{nearest(word, known)}"
 
 
 def nearest(word: str, known: Iterable[str]) -> str:
@@ -49,13 +49,13 @@ def nearest(word: str, known: Iterable[str]) -> str:
 def _no_such_option(error: click.NoSuchOption) -> str:
     name = error.option_name
     if name in _ELSEWHERE:
-        return f"there is no option {name}: {_ELSEWHERE[name]}"
+        return f"unknown option {name}: {_ELSEWHERE[name]}"
     if name == "-=":
         return "short options take their value without '=': -o json"
     if name[1:2].isdigit():
-        return f"there is no option {name}; put -- before arguments that begin with '-'"
+        return f"unknown option {name}; put -- before arguments that begin with '-'"
     options = error.ctx.command.params if error.ctx is not None else []
-    return f"there is no option {name}{nearest(name, (each for option in options for each in option.opts))}"
+    return f"unknown option {name}{nearest(name, (each for option in options for each in option.opts))}"
 
 
 def _bad_usage(error: click.BadOptionUsage) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-# A phrase of the cause (client/connection/translate.py) -> the advice.
+# A phrase of the cause (see client/base/causes.py) -> the advice.
 _ADVICE = (
     (
         "does not resolve",
@@ -10,12 +10,12 @@ _ADVICE = (
     ),
     (
         "connection refused",
-        "no process listens there: check that the node runs, and that this is its client port",
+        "nothing is listening there: check that the node is running, and that this is its client port",
     ),
     ("no route", "check the network between this machine and the node"),
     ("unreachable", "check the network between this machine and the node"),
-    ("speaks plain text", "the node does not use TLS: leave out --ca, --cert and --cert-key"),
-    ("not of the authority", "set --ca to the authority that signed the node's certificate"),
+    ("speaks plain text", "the node does not use TLS: omit --ca, --cert and --cert-key"),
+    ("not of the authority", "set --ca to the CA that signed the node's certificate"),
     ("TLS handshake", "check --ca, --cert and --cert-key, and that the certificate names this address"),
     (
         "closed by the other side",

@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from quorumlog.client.admin.describe import ClusterStatus, NodeStatus
 
 NO_ANSWER = "no answer"
-ASK_A_MEMBER = "only nodes that are not members have answered: name a member in --servers"
+ASK_A_MEMBER = "only non-member nodes responded: add a cluster member to --servers"
 # Styles of rich.
 ROLE_STYLES = {"leader": "bold green", "candidate": "yellow", "learner": "cyan", NO_ANSWER: "red"}
 
@@ -43,13 +43,13 @@ def notes_on(status: ClusterStatus, node_id: str) -> list[str]:
     peer = status.peer(node_id)
     said = list(node.alarms) if node is not None else []
     if node is not None and not node.reachable:
-        said.append(f"no answer: {node.error}")
+        said.append(f"unreachable ({node.error})")
     if node is not None and node.not_voting:
-        said.append(f"does not vote: {node.not_voting}")
+        said.append(f"not voting: {node.not_voting}")
     if node is not None and node.stale and status.leader_id:
         said.append(f"stale: {node.stale}")
     if node is not None and (mismatch := address_mismatch(status, node)):
         said.append(": ".join(mismatch))
     if peer is not None and peer.refused:
-        said.append(f"the leader refuses it: {peer.refused}")
+        said.append(f"rejected by the leader: {peer.refused}")
     return said

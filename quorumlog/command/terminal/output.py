@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _quiet = False  # --quiet: set once, before a command runs
 
-_NUMBER = re.compile(r"\d[\d.,]*( \w+)?")  # with a unit, or a range
+_NUMBER = re.compile(r"(<=|>=)?\d[\d.,]*( \w+)?|-")  # may be a bound, have a unit, or be unknown
 
 
 def print_structured(value: Any, output: str) -> bool:
@@ -174,6 +174,22 @@ def lasting(duration_ms: int) -> str:
         if seconds >= 2 * size:
             return f"{seconds // size} {unit}"
     return f"{seconds} s"
+
+
+def exact_duration(duration_ms: int) -> str:
+    """Format a duration without rounding, in the syntax that options accept: 7d, 1h30m, 1s500ms."""
+    text = ""
+    for unit, size in (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)):
+        count, duration_ms = divmod(duration_ms, size)
+        text += f"{count}{unit}" if count else ""
+    return text or "0s"
+
+
+def exact_size(size: int) -> str:
+    """Format a size without rounding, in the syntax that options accept: 10GB, 4KiB, 1500."""
+    units = {"GiB": 1 << 30, "GB": 10**9, "MiB": 1 << 20, "MB": 10**6, "KiB": 1 << 10, "kB": 1000}
+    exact = (f"{size // each}{unit}" for unit, each in units.items() if size % each == 0)
+    return min(exact, key=len, default=str(size))
 
 
 def counted(count: int, noun: str, plural: str = "") -> str:

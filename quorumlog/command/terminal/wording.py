@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from quorumlog.command.terminal.advice import advice_on
 
 if TYPE_CHECKING:
+    import click
+
     from quorumlog.client.base.errors import QuorumlogError, UnreadableBatch
 
-# The name at the start of a message -> the option.
+# Python arguments whose option has a different name. All others are looked up in the running command.
 _OPTIONS = {
     "servers": "--servers",
     "server address": "--servers",
@@ -20,16 +23,18 @@ _OPTIONS = {
     "tls": "--ca, --cert, --cert-key",
     "node": "--from",
     "policy": "log.sync",
-    "partition": "--partition",
     "partitions": "--partition",
     "start": "--offset",
     "end": "--offset",
     "getbatch: timeout_ms": "--timeout-ms",
-    "timeout_ms": "--timeout-ms",
-    "delivery_timeout_ms": "--delivery-timeout",
-    "key": "--key",
     "headers": "--header",
-    "timestamp_ms": "--timestamp",
+    "for_ms": "--for",
+    "max_records": "--count",
+    "produce_bytes_per_s": "--produce",
+    "consume_bytes_per_s": "--consume",
+    "requests_per_s": "--requests",
+    "max_groups": "--groups",
+    "max_members": "--members",
 }
 # Advice for Python programs -> the same for the shell.
 _ADVICE = (
@@ -39,13 +44,31 @@ _ADVICE = (
     ),
     (r"the addresses given", r"--servers or QUORUMLOG_SERVERS"),
 )
-_NAME = re.compile(rf"({'|'.join(sorted(_OPTIONS, key=len, reverse=True))}): ")
+_NAME = re.compile(rf"({'|'.join(sorted(_OPTIONS, key=len, reverse=True))}|[a-z_]+): ")
+
+_parameters: Sequence[click.Parameter] = ()  # of the running command
+
+
+def use_parameters(parameters: Sequence[click.Parameter]) -> None:
+    """Set the options and arguments of the running command, which error messages then refer to."""
+    global _parameters
+    _parameters = parameters
 
 
 def message_of(error: QuorumlogError) -> str:
-    """Return the message."""
+    """Return the message, with a leading Python argument replaced by the option that sets it."""
     found = _NAME.match(error.message)
-    return error.message if found is None else f"{_OPTIONS[found[1]]}: {error.message[found.end() :]}"
+    return error.message if found is None else f"{_option_for(found[1])}: {error.message[found.end() :]}"
+
+
+def _option_for(argument: str) -> str:
+    """Return the option for a Python argument: `max_age_ms` is --max-age. Without one, keep the name."""
+    for name in (argument, argument.removesuffix("_ms")):
+        flag = f"--{name.replace('_', '-')}"
+        for each in _parameters:
+            if flag in each.opts or name == each.name:
+                return next((option for option in each.opts if option.startswith("--")), argument)
+    return _OPTIONS.get(argument, argument)
 
 
 def hint_of(error: QuorumlogError) -> str:

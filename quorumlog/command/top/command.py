@@ -73,7 +73,7 @@ async def top(options: Options) -> int:
         await watcher.first()
         if not watcher.look().nodes:
             attempts = [Attempt(address, why) for address, why in watcher.failures.items()]
-            raise ConnectionFailed("no node answered", attempts=attempts)
+            raise ConnectionFailed("no node responded", attempts=attempts)
         if options.output in ("text", "wide") and sys.stdout.isatty():
             await _on_a_screen(watcher, options)
         else:

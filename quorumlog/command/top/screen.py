@@ -50,7 +50,7 @@ def _headline(view: View) -> Text:
         text.append("NO LEADER", "bold red")
     text.append(f"  term {view.term}  sync {view.look.sync_policy}  ")
     everyone = len(view.look.nodes)
-    text.append(f"{answering} of {everyone} nodes answer", "" if answering == everyone else "red")
+    text.append(f"{answering} of {everyone} nodes reachable", "" if answering == everyone else "red")
     return text
 
 

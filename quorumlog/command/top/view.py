@@ -201,22 +201,25 @@ def _about_members(before: ClusterStatus, after: ClusterStatus) -> Iterator[tupl
         yield "note", f"{name} was removed"
     for name in sorted(old.keys() & new.keys()):
         if old[name].learner and not new[name].learner:
-            yield "good", f"{name} has caught up, and is a voter now"
+            yield "good", f"{name} caught up and is now a voter"
 
 
 def _about_leader(view: View, look: Look) -> Iterator[tuple[Severity, str]]:
     leader = look.leader
     if leader is None:
         if view.leader_id:
-            yield "bad", f"no leader: {view.leader_id} has stopped leading"
+            yield "bad", f"no leader: {view.leader_id} is no longer the leader"
         return
     gap = duration(look.at_s - view.led_at_s)
     if not view.led_by:
         yield "good", f"leader {leader.node_id} (term {leader.term})"
     elif leader.node_id != view.led_by:
-        yield "good", f"leader {view.led_by} -> {leader.node_id} (term {leader.term}) after {gap} without one"
+        yield (
+            "good",
+            f"leader {view.led_by} -> {leader.node_id} (term {leader.term}) after {gap} without a leader",
+        )
     elif not view.leader_id or leader.term != view.term:
-        yield "good", f"leader {leader.node_id} again (term {leader.term}) after {gap} without one"
+        yield "good", f"leader {leader.node_id} again (term {leader.term}) after {gap} without a leader"
 
 
 def _lost(view: View, look: Look) -> dict[str, float]:

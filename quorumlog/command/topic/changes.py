@@ -17,7 +17,16 @@ from quorumlog.command.shell.numbers import MAX_INT32, size, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
 from quorumlog.command.shell.retention_preview import declined_loss, topic_loss
-from quorumlog.command.terminal.output import complain, counted, lasting, note, print_structured, say, sized
+from quorumlog.command.terminal.output import (
+    complain,
+    counted,
+    exact_duration,
+    exact_size,
+    note,
+    print_structured,
+    say,
+    sized,
+)
 from quorumlog.command.terminal.times import local, readable
 
 if TYPE_CHECKING:
@@ -69,7 +78,7 @@ async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> Non
     try:
         settings = await client.settings() if wanted else ()
     except PermissionDenied:
-        note("note: max_record_bytes cannot raise the nodes' limits.record_bytes, which you may not read")
+        note("note: max_record_bytes cannot raise the nodes' limits.record_bytes, which is hidden from you")
         return
     for limit in (each.value for each in settings if each.key == "limits.record_bytes"):
         if wanted > size(limit):
@@ -90,23 +99,20 @@ def warn_if_unlike_kafka(topic: Topic, config: dict[str, Any]) -> None:
         )
 
 
-def limits_of(topic: Topic) -> str:
-    """Return what is kept of a topic, in words; empty: everything."""
-    limits = []
-    if topic.retention_ms:
-        limits.append(lasting(topic.retention_ms))
-    if topic.retention_bytes:
-        limits.append(f"{sized(topic.retention_bytes)} a partition")
-    if topic.retention_records:
-        limits.append(f"{counted(topic.retention_records, 'record')} a partition")
-    kept = [f"retention {', '.join(limits)}"] if limits else []
-    if topic.cleanup == "compact":
-        kept.insert(0, "compacted: of each key the newest record stays")
-    if topic.max_record_bytes:
-        kept.append(f"records of at most {sized(topic.max_record_bytes)}")
-    if topic.key_guards:
-        kept.append("key guards")
-    return "; ".join(kept)
+def describe_settings(topic: Topic) -> list[str]:
+    """Return a topic's non-default settings as KEY=VALUE, in the syntax of --config."""
+    settings = {
+        "cleanup": topic.cleanup == "compact" and "compact",
+        "retention": topic.retention_ms and exact_duration(topic.retention_ms),
+        "retention_bytes": topic.retention_bytes and exact_size(topic.retention_bytes),
+        "retention_records": topic.retention_records,
+        "min_compaction_lag": topic.min_compaction_lag_ms and exact_duration(topic.min_compaction_lag_ms),
+        "max_compaction_lag": topic.max_compaction_lag_ms and exact_duration(topic.max_compaction_lag_ms),
+        "delete_retention": topic.delete_retention_ms and exact_duration(topic.delete_retention_ms),
+        "max_record_bytes": topic.max_record_bytes and exact_size(topic.max_record_bytes),
+        "key_guards": topic.key_guards and "true",
+    }
+    return [f"{key}={value}" for key, value in settings.items() if value]
 
 
 @command(
@@ -139,7 +145,7 @@ async def _alter(config: dict[str, Any], options: Options) -> int:
         topic = await client.alter_topic(options.topic, config=config)
     warn_if_unlike_kafka(topic, config)
     if not print_structured(topic, options.output):
-        say(f"{topic.name}: {limits_of(topic) or 'everything is kept'}")
+        say(f"updated topic {topic.name} ({', '.join(describe_settings(topic)) or 'no retention limit'})")
     return 0
 
 
@@ -228,7 +234,9 @@ async def _preview(before: Bound, options: Options) -> int:
     )
     shown = readable(local(before)) if isinstance(before, dt.datetime) else options.before
     total = counted(sum(each.records for each in chosen), "record")
-    (note if options.yes else complain)(f"{topic.name}: {count:,} of {total} are before {shown}")
+    is_relative = isinstance(before, int) and before < 0
+    kept = f"keeping the last {shown[1:]} per partition" if is_relative else f"before {shown}"
+    (note if options.yes else complain)(f"{topic.name}: deleting {count:,} of {total}, {kept}")
     return 0
 
 

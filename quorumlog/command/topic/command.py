@@ -31,7 +31,7 @@ from quorumlog.command.topic.changes import (
     alter,
     check_record_limit,
     config_of,
-    limits_of,
+    describe_settings,
     trim,
     warn_if_unlike_kafka,
 )
@@ -84,8 +84,8 @@ async def create(options: Options) -> int:
     finally:  # if one fails, the topics before it exist
         if created and not print_structured(created, options.output):
             for topic in created:
-                said = counted(len(topic.partitions), "partition"), limits_of(topic)
-                say(f"{topic.name}: {', '.join(filter(None, said))}")
+                settings = ", ".join((f"partitions={len(topic.partitions)}", *describe_settings(topic)))
+                say(f"{'ensured' if options.if_not_exists else 'created'} topic {topic.name} ({settings})")
     return 0
 
 
@@ -125,7 +125,10 @@ async def list_topics(options: Options) -> int:
         note("no topics yet; create one: quorumlog topic create NAME")
         return 0
     titles = ["TOPIC", "PARTITIONS", "RECORDS", "CREATED"]
-    rows = [[topic.name, len(topic.partitions), topic.records, _time(topic.created_ms)] for topic in topics]
+    rows: list[list[object]] = [
+        [topic.name, len(topic.partitions), _records(topic, topic.records), _time(topic.created_ms)]
+        for topic in topics
+    ]
     if options.output == "wide":
         titles += ["SIZE", "OLDEST", "NEWEST", "TOPIC ID", "OFFSETS"]
         rows = [
@@ -169,6 +172,12 @@ def _summed(measures: Measures) -> tuple[str | None, str | None, str | None]:
     return sized(sum(each.bytes for each in filled)), _time(oldest), _time(newest)
 
 
+def _records(topic: Topic, offsets: int) -> str:
+    """Format a record count. Compaction leaves gaps, so afterwards the offset range is an upper bound."""
+    has_gaps = topic.cleanup == "compact" and topic.archived is not None and offsets > 0
+    return f"<={offsets}" if has_gaps else str(offsets)
+
+
 def _time(time_ms: int) -> str:
     import datetime as dt
 
@@ -198,7 +207,7 @@ async def describe(options: Options) -> int:
             each.partition,
             each.start_offset,
             each.high_watermark,
-            each.records,
+            _records(topic, each.records),
             *_summed(measure[each.partition : each.partition + 1]),
             topic.topic_id,
             _time(topic.created_ms),
@@ -211,15 +220,16 @@ async def describe(options: Options) -> int:
     else:
         print_table(titles, [row[: len(titles)] for row in rows])
     for topic, measure in zip(topics, measures, strict=True):
-        if limits := limits_of(topic):
-            note(f"{topic.name}: {limits}")
+        if settings := ", ".join(describe_settings(topic)):
+            note(f"{topic.name}: {settings}")
         if archived := topic.archived:
-            records = f"{counted(archived.records, 'record')}, " if archived.records else ""
             size = sized(archived.bytes)
+            retained = f"{counted(archived.records, 'record')} ({size})" if archived.records else size
+            action = "compaction" if topic.cleanup == "compact" else "archive rewrite"
             when = _time(archived.time_ms)
-            note(f"{topic.name}: condensed at {when} to {records}{size}; the rest came since")
+            note(f"{topic.name}: last {action}: {when}, {retained} retained")
         if dead := sum(each.dead_bytes for each in measure):
-            note(f"{topic.name}: {sized(dead)} dead: no longer readable, but still on disk")
+            note(f"{topic.name}: {sized(dead)} of deleted records not yet reclaimed from disk")
     return 0
 
 
