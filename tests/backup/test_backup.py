@@ -150,13 +150,13 @@ async def test_damage_and_loss_are_found(
     path = tmp_path / "backups" / backup.files[1].name
     good = path.read_bytes()
     path.write_bytes(good[:50] + bytes([good[50] ^ 1]) + good[51:])
-    with pytest.raises(BackupError, match="is damaged"):
+    with pytest.raises(BackupError, match="is corrupt"):
         check(backup, target, silent)
-    with pytest.raises(BackupError, match="is damaged"):
+    with pytest.raises(BackupError, match="is corrupt"):
         restore(backup, target, tmp_path / "copy", "n1", "quorumlog", silent)
     with pytest.raises(DirectoryRefused, match="node-id: missing"):
         quorumlog.open(tmp_path / "copy")
-    with pytest.raises(BackupError, match="is damaged"):
+    with pytest.raises(BackupError, match="is corrupt"):
         await TopicRestorer(log, silent).restore(backup, target, "orders", "again", resumes=False)
     assert len(await log.list_topics()) == 1
     path.unlink()
@@ -223,7 +223,11 @@ async def test_a_backup_is_opened_like_a_log(log: AsyncEmbeddedLog, target: Dire
 
 def test_other_content_is_no_backup(tmp_path: Path) -> None:
     target = open_target(str(tmp_path))
-    for text, problem in (("{}", "no backup"), ('{"format": 4}', "newer"), ("nonsense", "no backup")):
+    for text, problem in (
+        ("{}", "not a valid backup"),
+        ('{"format": 4}', "newer"),
+        ("nonsense", "not a valid backup"),
+    ):
         target.write("backups/20260101T000000000Z.json", text.encode())
         with pytest.raises(BackupError, match=problem):
             find_backup(target, "")
@@ -407,7 +411,7 @@ async def test_an_interrupted_restore_of_a_topic_goes_on(
     after = {place[1:]: each[:3] for place, each in (await content(log)).items() if place[0] == "again"}
     assert after == before
     await fill(log, "again", 2)
-    with pytest.raises(BackupError, match=r"again/\d has other records"):
+    with pytest.raises(BackupError, match=r"again/\d has records that do not match"):
         await restorer.restore(backup, target, "orders", "again", resumes=True)
     await log.create_topic("narrow")
     with pytest.raises(BackupError, match="narrow has 1 partitions, but the backup has 2"):

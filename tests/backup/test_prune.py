@@ -93,7 +93,7 @@ async def test_nothing_is_deleted_in_doubt(log, target):
         prune(target, keep_last=1)
     await daily(log, target, (1, 2))
     for rules in ({}, {"keep_last": -1}, {"keep_within": dt.timedelta(-1)}):
-        with pytest.raises(BackupError, match="expected --keep-last"):
+        with pytest.raises(BackupError, match="expected keep_last"):
             prune(target, **rules)
     target.delete(all_backups(target)[-1].state.name)
     with pytest.raises(BackupError, match="create a new backup first"):

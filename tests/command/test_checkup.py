@@ -281,7 +281,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "http",
             "n2",
             "warning",
-            "does not answer: Connection refused",
+            "is unreachable: Connection refused",
             "http.advertise",
         ),
         (

@@ -94,7 +94,7 @@ def test_a_second_cluster_in_the_same_directory_is_refused(dev: Dev) -> None:
     dev.start()
     second = dev("dev", "start")
     assert second.returncode == 2
-    assert "runs in" in second.stderr
+    assert "already running in" in second.stderr
     assert dev.status()["running"]
 
 

@@ -62,9 +62,9 @@ def test_nulls_are_empty_and_have_length_minus_one() -> None:
     [
         ("%x", "unknown placeholder %x; valid placeholders: %t topic, %p partition, "),
         ("%v %", "a % at the end must be %%"),
-        (r"\q", r"there is no \\q; valid escapes: "),
-        (r"\x1", r"there is no \\x"),
-        ("%v\\", r"there is no \\; valid escapes: "),
+        (r"\q", r"unknown escape \\q; valid escapes: "),
+        (r"\x1", r"unknown escape \\x"),
+        ("%v\\", r"unknown escape \\; valid escapes: "),
         ("%h{%v", "a closing brace is missing"),
         ("%d{%H", "a closing brace is missing"),
         ("%h{%t}", "unknown placeholder %t; valid placeholders: %k name"),

@@ -1,4 +1,4 @@
-"""`quorumlog topic alter | add-partitions | trim`: what changes a topic that is there."""
+"""`quorumlog topic alter | add-partitions | trim`: change an existing topic."""
 
 from __future__ import annotations
 
@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 # 20250131, 20250131120000, and seconds or milliseconds since 1970 for the years 2011 to 2033.
 _LIKE_A_TIME = re.compile(r"20\d\d(0[1-9]|1[0-2])[0-3]\d(\d\d){0,3}|1[3-9]\d{8}(\d{3})?")
 
+_DEFAULTS = {"max_compaction_lag": "7d", "delete_retention": "1d"}  # the client fills these in
+
 LIMITS = click.option(
     "-c",
     "--config",
@@ -51,7 +53,7 @@ _one = click.argument("topic", metavar="NAME", shell_complete=complete_topics)
 
 
 def config_of(given: Sequence[str]) -> dict[str, Any]:
-    """Return settings as the client takes them. Raises BadParameter."""
+    """Parse the --config options into the client's `config`. Raises BadParameter."""
     config: dict[str, Any] = {}
     for each in given:
         key, found, value = each.partition("=")
@@ -107,12 +109,12 @@ def describe_settings(topic: Topic) -> list[str]:
         "retention_bytes": topic.retention_bytes and exact_size(topic.retention_bytes),
         "retention_records": topic.retention_records,
         "min_compaction_lag": topic.min_compaction_lag_ms and exact_duration(topic.min_compaction_lag_ms),
-        "max_compaction_lag": topic.max_compaction_lag_ms and exact_duration(topic.max_compaction_lag_ms),
-        "delete_retention": topic.delete_retention_ms and exact_duration(topic.delete_retention_ms),
+        "max_compaction_lag": exact_duration(topic.max_compaction_lag_ms),
+        "delete_retention": exact_duration(topic.delete_retention_ms),
         "max_record_bytes": topic.max_record_bytes and exact_size(topic.max_record_bytes),
         "key_guards": topic.key_guards and "true",
     }
-    return [f"{key}={value}" for key, value in settings.items() if value]
+    return [f"{key}={value}" for key, value in settings.items() if value and value != _DEFAULTS.get(key)]
 
 
 @command(
@@ -209,7 +211,7 @@ def trim(options: Options) -> int:
 
 
 async def _preview(before: Bound, options: Options) -> int:
-    """Show the resolved place, and how many records are before it. Raises UnknownOption."""
+    """Show the resolved position, and how many records are before it. Raises UnknownOption."""
     from quorumlog.client.base.errors import UnknownOption
     from quorumlog.client.base.topic_partition import TopicPartition
 
