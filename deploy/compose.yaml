@@ -8,12 +8,12 @@
 # a listener for each, because a Kafka client connects to the addresses that the brokers advertise.
 # Status pages, probes and metrics are at http://localhost:9652, 9662 and 9672. They show records, so the ports are open
 # on loopback only.
-# Peers do not encrypt their connections: do not add other containers to this network, or use TLS (docs/operations.md).
+# Peers do not encrypt their connections: do not add other containers to this network, or use TLS (docs/security.md).
 
 x-node: &node
   image: ${QUORUMLOG_IMAGE:-quorumlog:latest}
   restart: unless-stopped
-  # To stop, a node hands over leadership, finishes its requests and syncs. That takes less than a second, unless the
+  # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.
   stop_grace_period: 30s
   read_only: true

@@ -55,7 +55,7 @@ class Account:
                 yield Event(**(record.value or {})), record
 
     def _append(self, event: Event) -> None:
-        # Leaving the block waits until the event is on disk. Only then the balance changes.
+        # Leaving the block waits until the event is on disk. Only then does the balance change.
         with self._log.producer(value_serializer=JsonSerializer()) as producer:
             producer.send(TOPIC, asdict(event))
         self.cents += signed(event)

@@ -3,7 +3,7 @@
     python dashboard.py              until Ctrl-C
     python dashboard.py --updates 3  stop after three updates
 
-Any node can answer. If one is down, the client asks the next.
+Any node can respond. If one is down, the client fails over to the next.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class Dashboard:
 
 
 async def watch(updates: int | None, interval_s: float, console: Console) -> None:
-    """Update the screen `updates` times; None: for ever."""
+    """Update the screen `updates` times; None: forever."""
     dashboard, topics = Dashboard(), list[Topic]()
     servers = os.environ.get("QUORUMLOG_SERVERS", "localhost:9650")
     async with AsyncClient(servers, request_timeout_ms=1_000, attempt_timeout_ms=500) as client:

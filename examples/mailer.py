@@ -1,12 +1,12 @@
-"""A mail queue: workers deliver mails, again after a failure, and reminders at their time.
+"""A mail queue: workers deliver mails, retry failures, and send reminders when they are due.
 
     python mailer.py send ada@example.org "Welcome"
     python mailer.py send ada@example.org "How do you like it?" --delay 3d
     python mailer.py work mails/          # each mail becomes a file there
     python mailer.py dead                 # mails that no attempt could deliver
 
-Start as many workers as you like. A mail is given up after five attempts, in about three minutes, or at once
-if its address is none.
+Start as many workers as you like. A mail becomes a dead letter after five attempts, in about three minutes,
+or immediately if its address is invalid.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ def work(client: Client, directory: Path, idle_ms: int | None) -> None:
         if "@" not in address:
             job.term(f"{address!r} is no address")
             return
-        # If this process is killed before the acknowledgement, the mail comes again, under the same id.
+        # If this process is killed before the acknowledgement, the mail is redelivered with the same id.
         mail = directory / f"{job.id}.txt"
-        mail.write_text(f"To: {address}\n\n{job.value['text']}\n")  # if it raises: again later
+        mail.write_text(f"To: {address}\n\n{job.value['text']}\n")  # an exception causes a retry
 
     with client.queue(
         TOPIC,
@@ -53,7 +53,7 @@ def work(client: Client, directory: Path, idle_ms: int | None) -> None:
 
 
 def dead(client: Client) -> None:
-    """Print the mails that were given up."""
+    """Print the dead letters."""
     for letter in client.peek_group(GROUP, "dead", max_records=100):
         why = dict(letter.record.headers)["quorumlog-dead-reason"].decode()
         print(f"{json.loads(letter.record.value or b'')['to']}: {why}")
@@ -70,7 +70,7 @@ def main() -> int:
     sending.add_argument("--delay", help="such as 90s, 2h or 3d")
     working = commands.add_parser("work")
     working.add_argument("directory", type=Path)
-    working.add_argument("--idle", type=int, metavar="MS", help="end when no mail has come for so long")
+    working.add_argument("--idle", type=int, metavar="MS", help="exit after this long without a mail")
     commands.add_parser("dead")
     given = parser.parse_args()
     try:

@@ -41,7 +41,7 @@ class Place:
 
 
 async def shipped_up_to(client: AsyncClient, topic: str) -> Place | None:
-    """Return the place in the newest record of the topic; None: it has no records."""
+    """Return the position in the newest record of the topic; None: it has no records."""
     async with client.consumer(topic, start=-1, end="latest", consistency="linearizable") as consumer:
         async for record in consumer:
             return Place.parse(dict(record.headers)["place"])
@@ -49,7 +49,7 @@ async def shipped_up_to(client: AsyncClient, topic: str) -> Place | None:
 
 
 async def lines(path: Path, after: Place | None, follow: bool) -> AsyncIterator[tuple[bytes, Place]]:
-    """Yield whole lines after a place, each with its own place. `follow`: also wait for new lines."""
+    """Yield whole lines after a position, each with its position. `follow`: also wait for new lines."""
     while True:
         with path.open("rb") as file:
             inode = os.fstat(file.fileno()).st_ino

@@ -5,7 +5,7 @@
     python shop.py pack               # bills -> parcels: one for each customer in a step
     python shop.py report shop.db     # parcels -> a SQLite table of what each customer has bought
 
-Start each service as often as you like, in any order. Processes of the same service share the work. If one is
+Start each service as many times as you like, in any order. Processes of the same service share the work. If one is
 killed, another takes over what it had not finished.
 """
 
@@ -32,7 +32,7 @@ from quorumlog.client import (
 )
 
 TOPICS = ("orders", "bills", "parcels", "rejected")
-PARTITIONS = 3  # so many processes of a service can share the work
+PARTITIONS = 3  # the most processes that can share a service's work
 PRICES = {"espresso": 2.8, "tea": 3.2, "water": 0.5}
 
 TABLE = "CREATE TABLE IF NOT EXISTS sales (customer TEXT PRIMARY KEY, drinks INTEGER, total REAL) STRICT"
@@ -52,7 +52,7 @@ def order(client: Client, count: int) -> None:
 
 
 def bill(client: Client, idle_ms: int | None) -> None:
-    """Make a bill of each order. The bill and the place in the orders are saved as one."""
+    """Create a bill for each order. The bill and the input offset are committed atomically."""
 
     def handle(record: Record[bytes, bytes], results: Results) -> None:
         drink = json.loads(record.value or b"")["drink"]
@@ -70,7 +70,7 @@ def bill(client: Client, idle_ms: int | None) -> None:
 
 
 def pack(client: Client, idle_ms: int | None) -> None:
-    """Put what a customer has bought into one parcel, as far as the bills came together."""
+    """Combine each customer's bills from one batch into a parcel."""
     with client.processor(
         "bills",
         group="pack",
@@ -88,7 +88,7 @@ def pack(client: Client, idle_ms: int | None) -> None:
 
 
 def report(client: Client, idle_ms: int | None, path: str) -> None:
-    """Add parcels to a table. The table and the place in the parcels are saved as one."""
+    """Add parcels to a table. The rows and the input offset are committed atomically."""
     offsets = SqlOffsets(lambda: sqlite3.connect(path))
     offsets.create_table()
     database = sqlite3.connect(path)
@@ -97,7 +97,7 @@ def report(client: Client, idle_ms: int | None, path: str) -> None:
         try:
             _add_parcels(client, offsets, database, idle_ms)
             break
-        except GroupFenced:  # another process has some of these parcels: begin where the table is
+        except GroupFenced:  # another process has some of these parcels: resume at the table's offsets
             continue
     for customer, drinks, total in database.execute("SELECT * FROM sales ORDER BY customer"):
         print(f"{customer}: {drinks} drinks, {total:.2f}")
@@ -125,7 +125,7 @@ def _add_parcels(
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the program; return the exit code."""
     parser = argparse.ArgumentParser(description="A shop of three services.")
-    parser.add_argument("--idle", type=int, metavar="MS", help="stop when nothing came for so long")
+    parser.add_argument("--idle", type=int, metavar="MS", help="exit after this long without a record")
     commands = parser.add_subparsers(dest="command", required=True)
     commands.add_parser("order", help="write orders").add_argument("count", type=int)
     commands.add_parser("bill", help="orders -> bills")

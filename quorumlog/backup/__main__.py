@@ -49,12 +49,12 @@ _EXPECTED: Final = (
 
 
 def main() -> int:
-    """Do one job."""
+    """Run the job from stdin, and return the exit code."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     try:
         outcome = _outcome_of(json.loads(sys.stdin.readline()))
     finally:
-        # The command sends it as soon as it has the outcome; it must not interrupt the exit handlers.
+        # The CLI sends SIGTERM as soon as it has the outcome; that must not interrupt the exit handlers.
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
     _tell(**outcome)
     return 1 if "error" in outcome else 0
@@ -97,7 +97,7 @@ def _prune(job: Mapping[str, Any], target: Target) -> object:
 
 
 def _inspect(job: Mapping[str, Any], _target: Target) -> object:
-    """Say how far the log of a stopped node reaches, if it can be restored where it is wanted."""
+    """Check that the destination is empty, and report where a stopped node's log ends."""
     check_empty(Path(job["to"]))
     path = Path(job["directory"]).absolute()
     with read_directory(path) as stopped:
@@ -174,7 +174,7 @@ def _described(backup: Backup) -> dict[str, Any]:
 
 
 class Progress:
-    """Tells how many bytes are done, but not all the time."""
+    """Reports the number of bytes processed, at a limited rate."""
 
     def __init__(self) -> None:
         self._told_s = time.monotonic()
@@ -193,7 +193,7 @@ def _warn(problem: str) -> None:
 def _tell(**fields: object) -> None:
     try:
         print(json.dumps(fields), flush=True)
-    except BrokenPipeError:  # the command was killed: end like after SIGTERM, and flush nothing at exit
+    except BrokenPipeError:  # the CLI was killed: exit as after SIGTERM, and flush nothing at exit
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(1)
 

@@ -9,7 +9,7 @@ from quorumlog.backup.index import ID, Backup, BackupError
 from quorumlog.backup.target import Target
 
 BACKUPS: Final = "backups"
-UNFINISHED: Final = "unfinished"  # how far interrupted backups came
+UNFINISHED: Final = "unfinished"  # the progress of interrupted backups
 
 
 def index_name(backup_id: str) -> str:
@@ -24,7 +24,7 @@ def backup_ids(target: Target) -> list[str]:
 
 
 def read_index(target: Target, name: str) -> Backup:
-    """Raises BackupError, OSError."""
+    """Read and parse an index. Raises BackupError, OSError."""
     content = target.read(name)
     try:
         return Backup.from_json(content)

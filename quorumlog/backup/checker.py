@@ -1,4 +1,4 @@
-"""Checking a backup: every file is there and has the sum that names it, and the index fits the state."""
+"""Verifies that a backup's files exist and match their checksums, and its index matches its snapshot."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quorumlog.storage.format import new_archive_sum
 
 
 def check_file(file: BackupFile, pieces: Iterable[bytes]) -> None:
-    """Compare the content of a backup's file with its name. Raises BackupError."""
+    """Verify a file's size and checksum. Raises BackupError."""
     sum_, size = new_archive_sum(), 0
     for piece in pieces:
         sum_.update(piece)
@@ -21,7 +21,7 @@ def check_file(file: BackupFile, pieces: Iterable[bytes]) -> None:
 
 
 def is_intact(file: BackupFile, pieces: Iterable[bytes]) -> bool:
-    """Say whether a file exists and has the content that its name says."""
+    """Return whether a file exists and matches its checksum."""
     try:
         check_file(file, pieces)
     except (BackupError, OSError):
@@ -30,14 +30,14 @@ def is_intact(file: BackupFile, pieces: Iterable[bytes]) -> bool:
 
 
 def check_topics(backup: Backup, state: entry_pb2.StateSnapshot) -> None:
-    """Compare the index with the state, since one of format 1 has no checksum. Raises BackupError."""
+    """Compare the index with the snapshot, because format 1 has no checksum. Raises BackupError."""
     names = {topic.topic_id: topic.name for topic in state.topics}
     if any(names.get(topic.topic_id) != topic.name for topic in backup.topics):
         raise BackupError(f"the index of backup {backup.id} is corrupt: its topics do not match its snapshot")
 
 
 def check(backup: Backup, target: Target, report: Callable[[int, str], None]) -> None:
-    """Read a backup from end to end. `report` gets the bytes so far. Raises BackupError, OSError."""
+    """Verify a whole backup. `report` gets the bytes so far. Raises BackupError, OSError."""
     done = 0
     for file in backup.files:
         check_file(file, target.pieces(file.name))

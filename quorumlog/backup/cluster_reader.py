@@ -1,4 +1,4 @@
-"""ClusterReader: reads a running cluster's state, and the records of its topics as they are stored."""
+"""The backup source for a running cluster."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ RETRY_S: Final = 0.2  # between attempts to read the state during an election
 
 
 class ClusterReader:
-    """See the module. Everything is as of the state that was read last. Raises QuorumlogError."""
+    """Reads a cluster's snapshot, and its stored batches as of that snapshot. Raises QuorumlogError."""
 
     is_agreed: Final = True
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
-        self._connection = connection_of(client)  # only it has batches as they are stored
+        self._connection = connection_of(client)  # the public API does not expose stored batches
         self._token = NO_TOKEN
         self._lease_id = 0
         self._has_progressed = False  # since the last renewal
@@ -45,7 +45,7 @@ class ClusterReader:
 
     @asynccontextmanager
     async def lease(self) -> AsyncIterator[None]:
-        """Have the leader postpone retention and compaction, from the next state on."""
+        """Have the leader postpone retention and compaction, from the next snapshot on."""
         self._lease_id = 1 + secrets.randbits(63)
         renewing = asyncio.create_task(self._renew())
         try:
@@ -96,20 +96,20 @@ class ClusterReader:
         return status.cluster
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
-        """Return the cluster's name, and a state with all that was acknowledged before."""
+        """Return the cluster's name, and a snapshot that includes every acknowledged write."""
         cluster, state = await self._state_of_leader()
-        # A new cluster gets its id with its first membership. One of the first release may have none.
+        # A new cluster gets its id with its first membership. One created by 0.1.0 may have none.
         if not state.membership:
             await self._connection.cluster_id()
             cluster, state = await self._state_of_leader()
         self._token = Token.of(state.birth_id, {0: state.raft_index})
         self.overtaken = set()
-        # The level may rise during the backup. Older releases go by that of its state.
+        # The level may rise during the backup. Older releases check the level of its snapshot.
         self._encodings = (ENCODING_MERGED,) if state.feature_level >= MERGE_LEVEL else ()
         return cluster, state
 
     async def _state_of_leader(self) -> tuple[str, entry_pb2.StateSnapshot]:
-        """Read the state. Retries through a failover, which the client does not do for streams."""
+        """Read the snapshot. Retries through a failover, which the client does not do for streams."""
         deadline = self._connection.deadline()
         while True:
             try:
@@ -135,7 +135,7 @@ class ClusterReader:
     async def batches(
         self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
-        """Yield the batches of a partition up to an offset, less what has gone since."""
+        """Yield the batches of a partition up to an offset, except those deleted in the meantime."""
         split_until = 0  # the node splits a merged batch that crosses either end of the range
         while offset < end:
             request = service_pb2.FetchRequest(
@@ -151,11 +151,11 @@ class ClusterReader:
             )
             try:
                 response = await self._fetch(request)
-            except errors.OffsetOutOfRange as error:  # retention goes on
+            except errors.OffsetOutOfRange as error:  # retention has deleted them
                 self.overtaken.add(topic.topic_id)
                 offset = max(error.earliest, offset + 1)
                 continue
-            except errors.UnknownTopic:  # it was deleted: what is left of it is restored
+            except errors.UnknownTopic:  # deleted in the meantime: keep what was read
                 return
             for batch in response.batches:
                 if batch.base_offset >= end:

@@ -1,7 +1,7 @@
-"""DirectoryReader: reads the data directory of a node that does not run, as ClusterReader reads a cluster.
+"""The backup source for the data directory of a stopped node.
 
-It opens a private copy, so the directory stays as it is. The copy shares the sealed files, which are never
-written again. Everything in the node's log counts, also an entry that no majority had.
+It opens a private copy, so the directory is not modified. The copy shares the sealed files, which are never
+written again. The backup includes the node's whole log, even uncommitted entries.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _SEALED: Final = (".log", ".index", ".view", ".state")
 
 
 class DirectoryReader:
-    """See the module. Made by read_directory()."""
+    """Reads a stopped node's snapshot and batches. Create it with read_directory()."""
 
     is_agreed: Final = False
     is_leased: Final = True
@@ -56,11 +56,11 @@ class DirectoryReader:
             self._machine.apply(frame)
 
     def lease(self) -> AbstractAsyncContextManager[None]:
-        """Nothing deletes records here."""
+        """Do nothing: a stopped node deletes no records."""
         return nullcontext()
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
-        """Return the cluster's name, and the state as of the log's last entry."""
+        """Return the cluster's name, and a snapshot as of the log's last entry."""
         return self._cluster, entry_pb2.StateSnapshot.FromString(self._machine.snapshot())
 
     async def batches(
@@ -81,7 +81,7 @@ class DirectoryReader:
             offset = selected.next_offset
 
     def _after_lost_gap(self, place: Place, offset: int) -> int:
-        """Skip the offsets between the archive and the log, whose file release 35a39b7 has dropped.
+        """Skip the offsets between the archive and the log, whose file release 0.1.1 dropped.
 
         It dropped only files without records. But a node that has not yet applied the move of its log's start
         may just not know of the files in between.
@@ -99,9 +99,9 @@ class DirectoryReader:
 
 @contextmanager
 def read_directory(path: Path, keyring: Keyring = NO_KEYS) -> Iterator[DirectoryReader]:
-    """Open a data directory. Keys are needed only to decrypt batches, or to take records out of one.
+    """Open a data directory. Keys are needed only to decrypt batches, or to filter records from one.
 
-    Raises BackupError if a node runs on it, DirectoryRefused, StorageError, UnknownEntry, OSError.
+    Raises BackupError if a node is using it, DirectoryRefused, StorageError, UnknownEntry, OSError.
     """
     identity = identity_of(path)
     group, files = path / "group-0", OsFiles()
@@ -126,9 +126,9 @@ def _log_identity(identity: Identity) -> LogIdentity:
 
 @contextmanager
 def _private_copy(group: Path) -> Iterator[Path]:
-    """Copy the files of a log; those that are never written again are links, where that is possible.
+    """Copy the files of a log; immutable files are hard-linked where possible.
 
-    The copy is in the data directory, which is locked: so what an earlier process has left there can go.
+    The copy is in the data directory, which is locked, so leftovers of an earlier run can be deleted.
     """
     for left in group.parent.glob(f"{_COPY}*"):
         shutil.rmtree(left)

@@ -1,4 +1,4 @@
-"""Backup: the files of which one backup consists."""
+"""The index of a backup, and its JSON format."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ FILES: Final = "files"
 
 
 class BackupError(Exception):
-    """A backup cannot be made, read or restored; the message says why."""
+    """A backup cannot be created, read or restored; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
 class BackupFile:
-    """A file, named by a sum over its bytes."""
+    """A file of a backup, named after its checksum."""
 
     sum: int
     suffix: str  # "data" or "state"
@@ -42,9 +42,9 @@ class BackupTopic:
 
     topic_id: int
     name: str
-    ends: tuple[int, ...]  # offset behind the last record of each partition
+    ends: tuple[int, ...]  # the end offset of each partition
     files: tuple[BackupFile, ...] = ()
-    thinned_at: int = 0  # raft index of the last entry that took out single records, or brought some back
+    thinned_at: int = 0  # raft index of the last entry that deleted or restored individual records
     starts: tuple[int, ...] = ()  # by partition: the files have no record before these offsets
 
     def files_with_ends(self) -> Iterator[tuple[BackupFile, tuple[int, ...]]]:
@@ -54,38 +54,38 @@ class BackupTopic:
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """See the module."""
+    """The index of one backup: its snapshot file, and the record files of each topic."""
 
-    id: str  # when it was begun, in UTC
+    id: str  # its start time, in UTC
     cluster: str
     birth_id: str
     raft_index: int
     time_ms: int  # of that entry
     state: BackupFile
     topics: tuple[BackupTopic, ...] = ()
-    # False: of a node that was stopped, whose log may have an end that the cluster never had. No later backup
-    # uses its records again.
+    # False for the backup of a stopped node, whose log may end with uncommitted entries. Later backups do not
+    # reuse its files.
     is_agreed: bool = True
     format: int = FORMAT
 
     @property
     def files(self) -> tuple[BackupFile, ...]:
-        """All files."""
+        """The snapshot file and all record files."""
         return (self.state, *(file for topic in self.topics for file in topic.files))
 
     @property
     def size(self) -> int:
-        """Bytes of all files."""
+        """The total size in bytes."""
         return sum(file.size for file in self.files)
 
     def to_json(self) -> bytes:
-        """Return the bytes of its file."""
+        """Serialize the index, with a checksum."""
         fields = asdict(self)
         return json.dumps({**fields, "crc32c": _checksum(fields)}, indent=1).encode()
 
     @classmethod
     def from_json(cls, content: bytes) -> Backup:
-        """Read the bytes of its file. Raises BackupError."""
+        """Parse an index and verify its checksum. Raises BackupError."""
         try:
             fields = json.loads(content)
             if "crc32c" in fields and fields.pop("crc32c") != _checksum(fields):

@@ -24,12 +24,12 @@ from quorumlog.backup.target import Target
 
 LOCKS: Final = "locks"
 RENEW_S: Final = 20.0
-STALE_S: Final = 300.0  # far more than clocks differ; so long a killed process blocks others
+STALE_S: Final = 300.0  # far above any clock skew; a killed process blocks others for this long
 _NAME: Final = re.compile(rf"({LOCKS}/(backup|prune)-({ID.pattern})-[0-9a-f]+)\..*")
 
 
 class Lock:
-    """See the module. Held within `with`. Raises BackupError, OSError."""
+    """A lock file in the target, held and renewed during a `with` block. Raises BackupError, OSError."""
 
     def __init__(self, target: Target, kind: Literal["backup", "prune"]) -> None:
         self.began = id_at(time.time())
@@ -51,7 +51,7 @@ class Lock:
             self._target.delete(f"{self._stem}.time")
 
     def rival(self, conflicts: Callable[[str, str], bool]) -> str:
-        """Describe a live holder whose kind and start conflict; empty: there is none. Deletes stale ones."""
+        """Describe a live conflicting lock, or return "" if there is none. Deletes stale locks."""
         for name in self._target.names(LOCKS):
             match = _NAME.fullmatch(name)
             if match is None or match[1] == self._stem or not conflicts(match[2], match[3]):
@@ -73,5 +73,5 @@ class Lock:
 
     def _renew(self) -> None:
         while not self._released.wait(RENEW_S):
-            with suppress(BackupError, OSError):  # check() finds out if that was too often
+            with suppress(BackupError, OSError):  # check() detects a lost lock
                 self._target.write(f"{self._stem}.time", id_at(time.time()).encode())

@@ -1,4 +1,4 @@
-"""BackupMaker: makes a backup of a cluster. It reuses the intact files of the one before."""
+"""Creates full and incremental backups."""
 
 from __future__ import annotations
 
@@ -27,42 +27,42 @@ from quorumlog.storage.format import ROW_WITH_OFFSETS, new_archive_sum
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.view import BatchRow
 
-FILE_BYTES: Final = 32 << 20  # a file is made in memory
-SMALL_BYTES: Final = 16 << 20  # a smaller file is made again, with what came after it
+FILE_BYTES: Final = 32 << 20  # each file is built in memory
+SMALL_BYTES: Final = 16 << 20  # a smaller last file is rewritten together with the new records
 ATTEMPTS: Final = 10  # if topics are compacted or trimmed while they are read
-NOTE_S: Final = 30.0  # between notes of the progress, each of which lists all topics so far
-WAIT_S: Final = 1.0  # at most, between looks at the lock of a prune
+NOTE_S: Final = 30.0  # between checkpoints, each of which lists all topics so far
+WAIT_S: Final = 1.0  # the longest pause between checks of a prune's lock
 
 
 class Source(Protocol):
-    """A cluster as of the state that was read last: see ClusterReader, DirectoryReader."""
+    """The data to back up, as of the last snapshot read: a ClusterReader or a DirectoryReader."""
 
     @property
     def is_agreed(self) -> bool:
-        """See Backup."""
+        """Whether all of its entries are known to be committed."""
 
     @property
     def overtaken(self) -> Set[int]:
-        """The topics of which retention has deleted records before they could be read."""
+        """The ids of the topics whose records retention deleted before they could be read."""
 
     @property
     def is_leased(self) -> bool:
-        """Whether the cleaner was asked to wait all the time since the state."""
+        """Whether the lease has been held continuously since the snapshot."""
 
     def lease(self) -> AbstractAsyncContextManager[None]:
         """Postpone retention and compaction, as far as the cluster allows."""
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
-        """Return the cluster's name, and a state with all that was acknowledged before."""
+        """Return the cluster's name, and a snapshot that includes every acknowledged write."""
 
     def batches(
         self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
-        """Yield the batches of a partition up to an offset, less what has gone since."""
+        """Yield the batches of a partition up to an offset, except those deleted in the meantime."""
 
 
 class BackupMaker:
-    """See the module. One backup for each."""
+    """Creates one backup, reusing the intact files of the previous one."""
 
     def __init__(
         self,
@@ -74,9 +74,9 @@ class BackupMaker:
         is_full: bool = False,
         warn: Callable[[str], None] = lambda problem: None,
     ) -> None:
-        """`bytes_per_s`: of reading; 0: no limit. `report` gets the bytes read so far, and the topic.
+        """`bytes_per_s` limits reading, unless it is 0. `report` gets the bytes read so far, and the topic.
 
-        `is_full`: reuse nothing of earlier backups. `warn` is told why it waits, or moves to a later state.
+        `is_full` disables reuse. `warn` gets the reason whenever the backup waits or retries.
         """
         self._source = source
         self._target = target
@@ -95,9 +95,9 @@ class BackupMaker:
         self._to_reread: set[str] = set()
 
     async def make(self) -> Backup:
-        """Make a backup. After an interruption a new one goes on with what was finished.
+        """Create the backup, resuming from the files that an interrupted one has finished.
 
-        If records of its state are deleted before they are copied, it moves on to a later state.
+        If records are deleted before they are copied, it retries with a newer snapshot.
 
         Raises QuorumlogError, BackupError, OSError.
         """
@@ -130,7 +130,7 @@ class BackupMaker:
             self._rotation.save()
 
     async def _consistent(self, backup_id: str) -> Backup:
-        """Copy the newest state and its records, until none of them was deleted meanwhile."""
+        """Copy the newest snapshot and its records; retry if any were deleted in the meantime."""
         self._began_s = asyncio.get_running_loop().time()
         for attempt in range(1, ATTEMPTS + 1):
             cluster, state = await self._source.state()
@@ -153,7 +153,7 @@ class BackupMaker:
         raise BackupError(f"{names}: compacted or deleted during every attempt: try again later")
 
     async def _attempt(self, backup_id: str, cluster: str, state: entry_pb2.StateSnapshot) -> Backup:
-        """Copy all that is new as of a state."""
+        """Copy a snapshot, and those of its records that the target lacks."""
         backup = Backup(
             id=backup_id,
             cluster=cluster,
@@ -190,7 +190,7 @@ class BackupMaker:
         return replace(backup, topics=tuple(copied[each.topic_id] for each in state.topics))
 
     def _note(self, backup: Backup, topics: dict[int, BackupTopic]) -> None:
-        """Tell the next backup how far each topic is copied."""
+        """Save a checkpoint, from which the next backup can resume."""
         if topics and backup.is_agreed:
             self._target.write(_unfinished(backup), replace(backup, topics=tuple(topics.values())).to_json())
 
@@ -199,7 +199,7 @@ class BackupMaker:
         sum_ = new_archive_sum()
         sum_.update(content)
         file = BackupFile(int.from_bytes(sum_.digest(), "little"), "state", len(content))
-        # Even if it is there: that also makes the names durable that a killed backup has left beside it.
+        # Write it even if it exists: the directory fsync also covers files that a killed backup left.
         await asyncio.to_thread(self._target.write, file.name, content)
         return file
 
@@ -225,7 +225,7 @@ class BackupMaker:
             with suppress(BackupError):  # missing or corrupt: its records are copied again
                 earlier = read_index(self._target, name)
                 is_trusted = earlier.is_agreed and earlier.format >= FORMAT
-                # One that runs beside this one may have a later state.
+                # A concurrent backup may have a newer snapshot.
                 if (
                     is_trusted
                     and earlier.birth_id == backup.birth_id
@@ -237,7 +237,7 @@ class BackupMaker:
     async def _topic(
         self, topic: entry_pb2.TopicState, state: entry_pb2.StateSnapshot, known: BackupTopic | None
     ) -> AsyncGenerator[BackupTopic, None]:
-        """Back up a topic; a compaction or redaction since the last time makes all of it new.
+        """Back up a topic; after a compaction or redaction, none of its earlier files are reused.
 
         Yields the part that is copied after each new file, and finally the whole topic.
         """
@@ -263,7 +263,7 @@ class BackupMaker:
         yield replace(whole, files=tuple(files))
 
     async def _is_reusable(self, file: BackupFile) -> bool:
-        """Check the listed size of an earlier backup's file, and its content if it is its turn."""
+        """Check the listed size of an earlier backup's file, and its checksum if a reread is due."""
         is_good = file.name in self._intact or self._sizes.get(file.name) == file.size
         if is_good and file.name in self._to_reread:
             is_good = await asyncio.to_thread(self._is_there, file)
@@ -306,7 +306,7 @@ class BackupMaker:
         yield await self._upload(writer, memory), tuple(ends)
 
     async def _upload(self, writer: ArchiveWriter, memory: MemoryFiles) -> BackupFile:
-        """Begin to move the last finished file to the target."""
+        """Start uploading the last finished file."""
         number = len(writer.sums) - 1
         file = BackupFile(writer.sums[number], "data", writer.sizes[number], writer.begins[number])
         await self._put(file, memory.pop(writer.names[number]))
@@ -321,7 +321,7 @@ class BackupMaker:
                 await asyncio.sleep(ahead_s)
 
     async def _put(self, file: BackupFile, content: bytearray) -> None:
-        """Begin to copy a file to the target, when few enough files and bytes are in flight."""
+        """Start an upload, once the files and bytes in flight are below their limits."""
         writes = self._writes
         while len(writes) >= FILES_AT_ONCE or sum(size for _, size in writes) > SMALL_BYTES:
             await writes.popleft()[0]
@@ -335,7 +335,7 @@ class BackupMaker:
             self._intact.add(file.name)
 
     def _is_there(self, file: BackupFile) -> bool:
-        """Read a file in the target to its end, and say whether it is intact."""
+        """Return whether a file exists in the target and matches its checksum."""
         if file.name in self._intact or is_intact(file, self._target.pieces(file.name)):
             self._intact.add(file.name)
         return file.name in self._intact
@@ -346,14 +346,14 @@ def _unfinished(backup: Backup) -> str:
 
 
 def _overlap(one: tuple[Sequence[int], Sequence[int]], other: tuple[Sequence[int], Sequence[int]]) -> bool:
-    """Say whether two ranges share an offset. Each is where the partitions begin, and where they end."""
+    """Return whether two ranges overlap. Each is a pair of start and end offsets by partition."""
     return any(max(a, c) < min(b, d) for a, b, c, d in zip_longest(*one, *other, fillvalue=0))
 
 
 def _compacted_or_deleted(state: entry_pb2.StateSnapshot, later: entry_pb2.StateSnapshot) -> Iterator[str]:
-    """Yield the topics that perhaps lacked records when they were read, other than redacted ones.
+    """Yield the topics that may have lacked records when they were read, other than redacted ones.
 
-    A compaction takes out a record because of a later one, which the backup does not have.
+    Compaction may have deleted a record in favour of a newer one that the backup does not have.
     """
     topics = {topic.topic_id: topic for topic in later.topics}
     rewritten = {each.topic_id for each in later.archived if each.raft_index > state.raft_index}

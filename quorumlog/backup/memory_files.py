@@ -11,7 +11,7 @@ from quorumlog.storage.files import FileSystem
 
 
 class _MemoryFile:
-    """See File."""
+    """An append-only File in memory."""
 
     def __init__(self, content: bytearray) -> None:
         self._content = content
@@ -26,7 +26,7 @@ class _MemoryFile:
         return len(self._content) - position
 
     def fsync(self) -> None:
-        """The target makes a file durable."""
+        """Do nothing: the target makes files durable."""
 
     fdatasync = fsync
 
@@ -42,11 +42,11 @@ class MemoryFiles(dict[str, bytearray]):
 
     @property
     def file_system(self) -> FileSystem:
-        """These files, for storage's classes."""
+        """This object, typed as a FileSystem."""
         return cast(FileSystem, self)
 
     def open(self, path: Path, *, create: bool = False, writable: bool = True) -> _MemoryFile:
-        """See FileSystem."""
+        """Open or create a file. Only the last component of `path` is used."""
         if create:
             self[path.name] = bytearray()
         return _MemoryFile(self[path.name])

@@ -29,7 +29,7 @@ class Pruned:
 
     kept: tuple[str, ...]  # ids, oldest first
     removed: tuple[str, ...]
-    files: tuple[str, ...]  # names of those that no kept backup uses, also of interrupted backups
+    files: tuple[str, ...]  # unused files, including those of interrupted backups
 
 
 def prune(
@@ -37,11 +37,11 @@ def prune(
 ) -> Pruned:
     """Delete the backups that neither rule keeps. The rules apply to each cluster name separately.
 
-    `keep_last`: so many of the newest. `keep_within`: those that began at most so long before the newest, so
-    that nothing expires while no backups are made. Raises BackupError, OSError.
+    `keep_last` keeps the N newest. `keep_within` is measured from the newest backup, not from now, so nothing
+    expires while no backups are taken. Raises BackupError, OSError.
     """
     if keep_last < 0 or (not keep_last if keep_within is None else keep_within < dt.timedelta()):
-        raise BackupError("expected --keep-last of at least 1, or a non-negative --keep-within")
+        raise BackupError("expected keep_last of at least 1, or a non-negative keep_within")
     if not target.names(FILES) and not target.names(BACKUPS):
         raise BackupError("no backup found")
     if dry_run:
@@ -82,7 +82,7 @@ def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> P
 
 
 def _is_kept(ids: Sequence[str], keep_last: int, keep_within: dt.timedelta | None) -> bool:
-    """Say whether a rule keeps the last of these backups, which begin with the newest."""
+    """Return whether a rule keeps the last of `ids`, which are ordered newest first."""
     is_recent = keep_within is not None and time_of(ids[0]) - time_of(ids[-1]) <= keep_within
     return is_recent or len(ids) <= keep_last
 
@@ -96,7 +96,7 @@ def _read(target: Target, backup_id: str) -> Backup:
 
 
 def _check_complete(newest: Backup, there: set[str]) -> None:
-    """Refuse to give up older backups for one that cannot be restored."""
+    """Raise BackupError if the newest backup lacks a file, so that older ones are kept."""
     for file in newest.files:
         if file.name not in there:
             problem = f"the newest backup, {newest.id}, lacks {file.name}, so nothing was deleted"

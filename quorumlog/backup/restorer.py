@@ -1,7 +1,7 @@
-"""Restoring: makes the data directory of a node, with which a new cluster begins.
+"""Restores a backup as the data directory of a node in a new cluster.
 
-It works within the directory, which may be a mount point. `node-id` comes last: until then a node refuses the
-directory, and another attempt resumes with the files that are there.
+It works within the directory, which may be a mount point. `node-id` is written last. Until then a node
+rejects the directory, and another attempt resumes with the existing files.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from quorumlog.storage.format import first_chain
 from quorumlog.storage.log import Log
 from quorumlog.storage.segment_header import SegmentHeader
 
-# What the old cluster has given out since the backup is below these.
+# Added to the counters, to skip every value that the old cluster has issued since the backup.
 ENTRIES_LATER: Final = 1 << 32
 PRODUCERS_LATER: Final = 1 << 32
 EPOCHS_LATER: Final = 1 << 16
@@ -50,9 +50,9 @@ def restore(
     *,
     keeps_all: bool = False,
 ) -> None:
-    """Make the data directory of a node. `report` gets the bytes so far.
+    """Create the data directory of a node. `report` gets the bytes so far.
 
-    `keeps_all`: without the topics' limits by age, which an old backup has passed.
+    `keeps_all` removes the topics' retention by age, which would delete the records of an old backup.
 
     Raises BackupError, OSError, DirectoryRefused, storage's errors.
     """
@@ -110,7 +110,7 @@ def _download(backup: Backup, target: Target, archive: Path, report: Callable[[i
 
 
 def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -> entry_pb2.StateSnapshot:
-    """Return the state that a new cluster begins with. All its nodes make the same one."""
+    """Return the new cluster's initial snapshot. It is deterministic, so all nodes get the same one."""
     state = entry_pb2.StateSnapshot.FromString(content)
     check_topics(backup, state)
     state.raft_index += ENTRIES_LATER
@@ -123,12 +123,12 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
         if producer.name:
             producer.epoch = min(producer.epoch + EPOCHS_LATER, _UINT32_MAX)
     for group in state.groups:
-        group.emptied_ms = 0  # the backup may be old: a group stays until it was used again
+        group.emptied_ms = 0  # the backup may be old: a group must not expire before it is used again
         # Kafka consumers do not check the cluster's identity: this makes them rejoin at the restored offsets.
         if group.HasField("classic"):
             group.classic.number += EPOCHS_LATER
-    # The old log had bytes that were still to go; the backup's files were made without them.
-    # But a change of the encryption key goes on: the files may still need the old one.
+    # Pending redactions are complete, because the backup's files omit the redacted records.
+    # A key rotation must resume, because the files may still use the old key.
     rewrites = [(each.topic_id, each.raft_index) for each in state.redactions if each.changes_key]
     del state.archived[:], state.redactions[:]
     for topic_id, raft_index in rewrites:

@@ -1,4 +1,4 @@
-"""Rotation: chooses the reused files that an incremental backup rereads, so that each gets its turn."""
+"""Chooses the reused files that an incremental backup rereads, so that each is eventually verified."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Rotation:
         self._last_sum = self._allowance = 0
 
     def advance(self, files: Iterable[BackupFile]) -> set[str]:
-        """Return the names of the files whose turn it is. Raises OSError."""
+        """Return the names of the files that are due for a reread. Raises OSError."""
         with suppress(BackupError, ValueError):  # missing or corrupt: the cycle restarts
             self._last_sum, self._allowance = map(int, self._target.read(self._name).split())
         queue = sorted(files, key=lambda file: (file.sum <= self._last_sum, file.sum))

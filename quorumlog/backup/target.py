@@ -1,4 +1,4 @@
-"""Target: where the files of backups are. A file there is whole, or not there."""
+"""Storage for backups: a local directory or an S3 bucket."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _OS_FILES: Final = OsFiles()
 
 
 class Target(Protocol):
-    """See the module. Names have slashes. Raises OSError, BackupError."""
+    """A file store with atomic writes. Names are paths with slashes. Raises OSError, BackupError."""
 
     def names(self, folder: str) -> Sequence[str]:
-        """Return the names in a folder, ascending; also those of temporary files."""
+        """Return the names in a folder, sorted, including temporary files."""
 
     def sizes(self, folder: str) -> dict[str, int]:
         """Return the size of each file in a folder, by name, without reading the files."""
@@ -36,10 +36,10 @@ class Target(Protocol):
         """Return a small file's bytes."""
 
     def write(self, name: str, content: bytes | bytearray) -> None:
-        """Put a file there, durably."""
+        """Write a file atomically and durably."""
 
     def delete(self, name: str) -> None:
-        """Remove a file if it is there, durably."""
+        """Delete a file durably, if it exists."""
 
 
 def open_target(where: str) -> Target:
@@ -62,7 +62,7 @@ def pieces_of(path: Path, files: FileSystem = _OS_FILES) -> Iterator[bytes]:
 
 
 def write_durably(path: Path, pieces: Iterable[bytes | bytearray], files: FileSystem = _OS_FILES) -> None:
-    """Write a local file whole or not at all, even if another process writes it too. Raises OSError."""
+    """Write a local file atomically, even if another process writes it too. Raises OSError."""
     files.make_directory(path.parent)
     temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")
     try:
@@ -80,7 +80,7 @@ def write_durably(path: Path, pieces: Iterable[bytes | bytearray], files: FileSy
 
 
 class DirectoryTarget:
-    """See Target."""
+    """A target in a local directory."""
 
     def __init__(self, path: Path, files: FileSystem = _OS_FILES) -> None:
         self._path = path
@@ -117,7 +117,7 @@ class DirectoryTarget:
 
 
 class S3Target:
-    """See Target. Credentials, region and endpoint come from where boto3 looks for them."""
+    """A target in an S3-compatible store. It uses boto3's default credentials, region and endpoint."""
 
     def __init__(self, where: str) -> None:
         """Raises MissingExtra, BackupError."""

@@ -1,7 +1,7 @@
-"""TopicRestorer: writes one topic of a backup into a running cluster, as a new topic.
+"""Restores a single topic into a running cluster.
 
 Records keep their partition, order, key, value, headers and timestamp; their offsets begin at 0. Each
-partition is written in order, so its length says how far an interrupted attempt came.
+partition is written in order, so its end offset tells where to resume an interrupted restore.
 The backup is read one file at a time, into memory.
 """
 
@@ -33,7 +33,7 @@ _Batch: TypeAlias = tuple[int, list[ProducerRecord[Any, Any]]]  # with its parti
 
 
 class TopicRestorer:
-    """See the module."""
+    """Produces the records of one topic of a backup to a new topic."""
 
     def __init__(
         self, client: AsyncClient, report: Callable[[int, str], None], keyring: Keyring = NO_KEYS
@@ -47,9 +47,9 @@ class TopicRestorer:
     async def restore(
         self, backup: Backup, target: Target, name: str, new_name: str, *, resumes: bool
     ) -> int:
-        """Write the topic `name` to `new_name`; return how many records that has then.
+        """Write the topic `name` to `new_name`; return the new topic's record count.
 
-        `resumes`: go on with a topic that an earlier attempt has begun. Raises BackupError, QuorumlogError,
+        `resumes` continues an interrupted restore into an existing topic. Raises BackupError, QuorumlogError,
         StorageError, OSError.
         """
         wanted = [topic for topic in backup.topics if topic.name == name]
@@ -59,9 +59,8 @@ class TopicRestorer:
         state = entry_pb2.StateSnapshot.FromString(_checked(target, backup.state))
         check_topics(backup, state)
         (topic,) = (each for each in state.topics if each.name == name)
-        for file in wanted[
-            0
-        ].files:  # if one is corrupt or a key is missing, fail before the topic is created
+        # If a file is corrupt or a key is missing, fail before the topic is created.
+        for file in wanted[0].files:
             batch_file = await asyncio.to_thread(_opened, target, file)
             for _, row in _rows(batch_file, topic):
                 self._keyring.decrypt(row, batch_file.read(row.position, row.body_size))
@@ -80,9 +79,7 @@ class TopicRestorer:
 
     async def _create(self, topic: entry_pb2.TopicState, new_name: str, *, resumes: bool) -> None:
         config = _config_of(topic)
-        config.pop(
-            "max_record_bytes", None
-        )  # it may be lower than that of older records: the last step sets it
+        config.pop("max_record_bytes", None)  # set last: older records may exceed it
         try:
             await self._client.create_topic(new_name, len(topic.partitions), config=config)
         except TopicExists:
@@ -91,7 +88,7 @@ class TopicRestorer:
                 raise BackupError(f"topic {new_name} already exists: {advice}") from None
 
     async def _write(self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]) -> int:
-        """Write the records after those that are `there`; return how many the topic has then."""
+        """Write the records after the end offsets `there`; return the topic's record count."""
         counts = dict.fromkeys(there, 0)
         async with self._client.producer(max_record_size=BATCH_BYTES_MAX) as producer:
             async for number, records in batches:
@@ -168,7 +165,7 @@ def _rows(file: BatchFile, topic: entry_pb2.TopicState) -> Iterator[tuple[int, B
 
 
 def _config_of(topic: entry_pb2.TopicState) -> dict[str, Any]:
-    """Return a topic's settings as the client takes them."""
+    """Return a topic's settings as the client's `config`."""
     given = topic.settings.ListFields()
     config = {field.name: value for field, value in given if not field.name.startswith(("cleanup", "kafka_"))}
     if topic.settings.cleanup == entry_pb2.CLEANUP_COMPACT:

@@ -29,6 +29,6 @@ def accept_directory(options: Options) -> int:
     stopped, and the original will never be used again. If a node has lost its data directory, remove the node
     from the cluster and add it again instead.
     """
-    # In a process of its own: the command imports nothing of the node.
+    # A separate process, because the CLI does not import the server.
     child = python_child("quorumlog.node.accept", options.directory, "--because", options.because)
     os.execve(child.command[0], child.command, child.environment)

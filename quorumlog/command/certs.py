@@ -1,4 +1,4 @@
-"""`quorumlog certs`: a development authority, and certificates for nodes and clients."""
+"""`quorumlog certs`: a development CA, and certificates for nodes and clients."""
 
 from __future__ import annotations
 

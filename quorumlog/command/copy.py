@@ -99,7 +99,7 @@ async def copy(options: Options) -> int:
 
 
 def _source_client(source: str) -> AsyncClient:
-    """The variables are the target's: they must not redirect this client, or give it their secrets."""
+    """Return a client for the source, ignoring the environment's addresses and secrets for the target."""
     options = Options(servers=source, profile="") if ":" in source else Options(profile=source)
     names = map(variable, (*CONNECTION_OPTIONS, "password", "token"))
     hidden = {name: os.environ.pop(name) for name in names if name in os.environ}

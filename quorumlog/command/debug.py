@@ -1,4 +1,4 @@
-"""`quorumlog debug bundle`: collects what others need to help with a cluster."""
+"""`quorumlog debug bundle`: collects a support bundle."""
 
 from __future__ import annotations
 
@@ -52,13 +52,13 @@ async def bundle(options: Options) -> int:
 
 
 def _write(path: Path, content: bytes) -> None:
-    """Write a new file; none is replaced. Raises OSError."""
+    """Create the file, which must not exist. Raises OSError."""
     with path.open("xb") as file:
         file.write(content)
 
 
 class _Bundle:
-    """What does not answer is left out, and said."""
+    """Collects diagnostics into a zip archive, and lists what it could not collect."""
 
     def __init__(self, client: AsyncClient, options: Options, archive: zipfile.ZipFile) -> None:
         self._client = client
@@ -67,7 +67,7 @@ class _Bundle:
         self._missing: list[str] = []
 
     async def collect(self) -> list[str]:
-        """Fill the file; return what is missing in it."""
+        """Fill the archive, and return a description of each missing item."""
         client = self._client
         status = await client.status()
         self._add("status.json", status)

@@ -1,4 +1,4 @@
-"""`quorumlog health`: checks if a node serves. Containers run it often, so it loads little."""
+"""`quorumlog health`: checks a node's health. Containers run it often, so it imports little."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def _ask(address: str, tls: Tls | None, service: str, timeout_s: float) -> tuple
 
 
 def _await_serving(address: str, tls: Tls | None, service: str, timeout_s: float) -> None:
-    """Wait until the node serves or time is up, by one watch instead of many requests."""
+    """Wait until the node is healthy or the timeout expires, using a watch instead of polling."""
     import time
 
     import grpc

@@ -39,7 +39,7 @@ def new(options: Options) -> int:
 
 
 def _append_line(path: str, line: str) -> None:
-    """Append durably: records that survive a power cut need a key that does."""
+    """Append a line and fsync it: a key must survive a power failure, like the records it encrypts."""
     with open(path, "a+b", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.seek(0)
         content = file.read(_FILE_BYTES_MAX)
@@ -132,7 +132,7 @@ async def use(options: Options) -> int:
 
 
 async def _await_rewrite(client: AsyncClient) -> None:
-    """Return when every node reports the end. Silence is no report: the caller may delete a key next."""
+    """Wait until every node, even an unreachable one, has finished: the caller may delete a key next."""
     import asyncio
 
     shown = ""

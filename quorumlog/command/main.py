@@ -131,14 +131,14 @@ def _open_standard_files() -> None:
 
 
 def _run(given: list[str]) -> int:
-    # Otherwise the core of gRPC logs closed idle connections, and more, to stderr.
+    # Otherwise gRPC logs closed idle connections and other noise to stderr.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     try:
         code = _command(given)
         sys.stdout.flush()
     except BrokenPipeError:
         return _reader_left()
-    except Exception as error:  # noqa: BLE001 - _failed() raises bugs again, see _failed
+    except Exception as error:  # noqa: BLE001 - _failed() re-raises unexpected errors
         return _failed(error)
     return code
 
@@ -176,7 +176,7 @@ def build_parser() -> CommandTable:
 
 
 def _serve(arguments: Sequence[str]) -> NoReturn:
-    # In a process of its own: the command imports nothing of the node.
+    # A separate process, because the CLI does not import the server.
     child = python_child("quorumlog.node", *arguments)
     os.execve(child.command[0], child.command, child.environment)
 
@@ -189,7 +189,7 @@ def _serve(arguments: Sequence[str]) -> NoReturn:
 @click.argument("own", nargs=-1, metavar="OPTION")
 def serve(options: Options) -> int:
     """Run one node."""
-    _serve(options.own)  # only after common options; else _command() has done it
+    _serve(options.own)  # reached only after common options; otherwise _command() runs it
 
 
 @command("version", "", OUTPUT, example="quorumlog version -o json")
@@ -205,7 +205,7 @@ def version(options: Options) -> int:
 
 
 def _failed(error: Exception) -> int:
-    """Print an error for the user. Raise a bug again, for its traceback."""
+    """Print an error for the user. Re-raise an unexpected one, to show its traceback."""
     from quorumlog.client.base.errors import QuorumlogError, UnknownOption
     from quorumlog.proto.extras import missing_extra
 

@@ -1,4 +1,4 @@
-"""`quorumlog producer ls | forget`: the names that outboxes keep in the cluster."""
+"""`quorumlog producer ls | forget`: manage named producers."""
 
 from __future__ import annotations
 

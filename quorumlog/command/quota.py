@@ -1,4 +1,4 @@
-"""`quorumlog quota ls | set | rm`: how much clients may write, read and have."""
+"""`quorumlog quota ls | set | rm`: per-client limits."""
 
 from __future__ import annotations
 
@@ -91,14 +91,14 @@ async def remove(options: Options) -> int:
 
 
 def _limits(quota: Quota) -> list[str | None]:
-    """Return the limits as people write them; None: no limit."""
+    """Format a quota's limits; None means no limit."""
     sizes = map(_text, (quota.produce_bytes_per_s, quota.consume_bytes_per_s))
     counts = quota.requests_per_s, quota.max_groups, quota.max_members
     return [*sizes, *(str(count) if count else None for count in counts)]
 
 
 def _text(number: int) -> str | None:
-    """Return a size as people write it; None: no limit."""
+    """Format a size with a decimal unit; None means no limit."""
     for unit in ("g", "m", "k"):
         if number >= _UNITS[unit]:
             return f"{number / _UNITS[unit]:g} {unit.upper() if unit != 'k' else unit}B"

@@ -1,4 +1,4 @@
-"""`quorumlog redact`: hides a record for good."""
+"""`quorumlog redact`: permanently erases a record."""
 
 from __future__ import annotations
 

@@ -71,8 +71,8 @@ def _check_directory(options: Options) -> int:
     if not os.path.isdir(options.directory):
         raise NotADirectoryError(errno.ENOTDIR, "no such directory", options.directory)
     is_text = options.output in ("text", "wide")
-    # In a process of its own: the command imports nothing of the node. In a session of its own: Ctrl-C
-    # reaches only this process, which ends the other without a traceback.
+    # A separate process, because the CLI does not import the server. In its new session Ctrl-C does not
+    # reach it, so this process stops it without a traceback.
     child = python_child("quorumlog.node.verify", options.directory, *([] if is_text else ["--json"]))
     done = subprocess.run(
         child.command,
@@ -130,7 +130,7 @@ def _show(found: Comparison) -> None:
 
 
 def _verdict(found: Comparison) -> str:
-    """Return the summary. A node that did not answer does not make the others unequal."""
+    """Return the summary. An unreachable node does not count as a difference."""
     if not found.nodes:
         return "nothing was compared: no node responded"
     if not found.segments:

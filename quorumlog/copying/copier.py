@@ -1,4 +1,4 @@
-"""Copier: reads a topic in one cluster, and writes it to another in steps."""
+"""The main loop of `quorumlog copy`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quorumlog.copying.ledger import OTHER_NAME, CopyRefused, Ledger, Position
 from quorumlog.copying.step import Step
 from quorumlog.proto import entry_pb2
 
-LOOK_S: Final = 5.0  # between two looks for new partitions of the source
+LOOK_S: Final = 5.0  # between checks for new partitions in the source
 _RECORDS_AT_ONCE: Final = 10_000
 _CLUSTER_ID_WAIT_MS: Final = 10_000  # a new cluster has its id moments after its first election
 # Not `max_record_bytes`: it may be lower than the size of older records. Only Kafka clients set `kafka_*`.
@@ -37,14 +37,14 @@ class CopyPlan:
 
     topic: str
     new_name: str
-    groups: Sequence[str] = ()  # their offsets are set in the end
+    groups: Sequence[str] = ()  # their offsets are set after the copy
     follow: bool = False
-    skip_missing: bool = False  # go on if the source has deleted records that were not copied yet
+    skip_missing: bool = False  # continue if the source has deleted records that were not copied yet
     compression: str = "none"
 
 
 class Copier:
-    """See the package."""
+    """Reads a topic in one cluster, and writes it to another with one transaction per step."""
 
     def __init__(
         self, source: AsyncClient, target: AsyncClient, plan: CopyPlan, warn: Callable[[str], None]
@@ -106,7 +106,7 @@ class Copier:
         return ledger
 
     async def _copy(self, topic: Topic, ledger: Ledger) -> bool:
-        """Copy from the positions on. False: the source has changed, so look at it again."""
+        """Copy from the saved positions. Return False if the source topic has changed."""
         async with self._source.consumer(
             topic.name,
             partitions=range(len(topic.partitions)),  # the copy needs a new one first
@@ -172,7 +172,7 @@ class Copier:
         return offsets
 
     async def _move_group(self, name: str, offsets: dict[int, int]) -> None:
-        """Move a group forwards only: its consumers may have worked in the target since an earlier run."""
+        """Advance a group's offsets, but never rewind them: it may have consumed the copy already."""
         try:
             there = (await self._target.describe_group(name, consistency="linearizable")).offsets
         except UnknownGroup:

@@ -1,4 +1,4 @@
-"""Ledger: how far a copy is. It is a compacted topic beside the copy, with values in JSON.
+"""The checkpoints of a copy, stored as JSON in a compacted topic of the target cluster.
 
     partition 0, key ID/PARTITION          the position of the next record
     partition 1, key ID/PARTITION/OFFSET   the position after each gap in one step
@@ -26,7 +26,7 @@ OTHER_NAME: Final = "copy to another topic: --as NAME"
 
 
 class CopyRefused(QuorumlogError):
-    """Going on would lose records, repeat them, or mix them with others."""
+    """Continuing would lose records, duplicate them, or mix them with others."""
 
     code = "COPY_REFUSED"
 
@@ -39,7 +39,7 @@ class Position(NamedTuple):
 
 
 class Ledger:
-    """See the module."""
+    """Reads and encodes a copy's positions, and translates source offsets to target offsets."""
 
     def __init__(self, client: AsyncClient, copy: Topic, origin: str) -> None:
         """`origin` identifies the source's cluster and topic."""

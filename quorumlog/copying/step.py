@@ -1,4 +1,4 @@
-"""Step: the records of one transaction, and the positions after them. No I/O."""
+"""Builds the transactions of a copy. No I/O."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _OVERHEAD_BYTES: Final = 16  # of a record or a header in a body
 
 
 class Step:
-    """See the module. It holds up to STEP_BYTES, or one larger record."""
+    """One transaction: up to STEP_BYTES of records, or one larger record, and the positions after them."""
 
     def __init__(self, before: Mapping[int, Position]) -> None:
         self.after: dict[int, Position] = {}

@@ -1,10 +1,10 @@
-"""Clusters of real node processes on this machine, for the command, the fixtures, benchmarks and tests.
+"""Clusters of real node processes on this machine, for the CLI, the fixtures, benchmarks and tests.
 
     cluster.py       ProcessCluster: configures nodes, starts and stops them together
     process.py       NodeProcess: one node, over any number of starts
     addresses.py     Addresses: where a node listens; finding free ports
-    observer.py      ClusterObserver: asks the nodes for their status, and waits until they agree
-    authority.py     Authority: a development authority and the certificates that it signs
+    observer.py      ClusterObserver: polls the nodes' status, and waits until they agree
+    authority.py     Authority: a development CA and the certificates that it signs
 
-A node is another process; nothing of it is imported here. No process outlives the one that started it.
+Nodes run as child processes and never outlive their parent. This package does not import the server.
 """

@@ -1,4 +1,4 @@
-"""Where the nodes of a local cluster listen: the usual ports, or free ones."""
+"""Where the nodes of a local cluster listen: the default ports, or free ones."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _PORTS_MIN = 2_000  # to choose from
 _USUALLY_EPHEMERAL_FROM = 32_768
 # Not the module's generator: a test suite seeds that one, and all of its workers would draw the same ports.
 _DRAW = random.SystemRandom()
-_GIVEN: deque[int] = deque(maxlen=1_000)  # lately, by this process; their nodes may not listen yet
+_GIVEN: deque[int] = deque(maxlen=1_000)  # recently returned ports; their nodes may not listen yet
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Addresses:
 
 
 def usual_addresses(nodes: int, first_port: int = CLIENT_PORT) -> list[Addresses]:
-    """Return the addresses that people know: ports 9650 to 9653 for n1, 9660 to 9663 for n2, and so on.
+    """Return the default addresses: ports 9650 to 9653 for n1, 9660 to 9663 for n2, and so on.
 
     Clients dial localhost:9650 by default, and deploy/compose.yaml publishes the same ports.
     """
@@ -54,7 +54,7 @@ def usual_addresses(nodes: int, first_port: int = CLIENT_PORT) -> list[Addresses
 
 
 def usual_or_free_addresses(nodes: int, first_port: int = CLIENT_PORT) -> list[Addresses]:
-    """Return the usual addresses, or free ones if any of the usual ports is in use."""
+    """Return the default addresses, or free ones if any default port is in use."""
     usual = usual_addresses(nodes, first_port)
     ports = [
         int(each.rpartition(":")[2])
@@ -85,7 +85,7 @@ def taken_ports(ports: Iterable[int]) -> list[int]:
 def free_ports(count: int) -> list[int]:
     """Return ports that are not in use, below the range that the kernel gives to outgoing connections.
 
-    Any connection could take a port of that range while its node is down, and the node could not come back.
+    Any connection could take a port of that range while its node is down, and the node could not restart.
     """
     ports = _own_ports()
     chosen: list[int] = []

@@ -1,4 +1,4 @@
-"""Authority: a development authority and the certificates that it signs, as `quorumlog certs` makes them.
+"""A development certificate authority (CA), for `quorumlog certs` and local clusters.
 
     <directory>/ca.pem, ca.key                      the authority; it keeps the cluster's name
     <directory>/node-<id>.pem, node-<id>.key        a node: its URI, and its host names and addresses
@@ -51,7 +51,7 @@ class CertificateFiles:
 def make_authority(
     directory: Path, cluster: str, *, days: float = AUTHORITY_DAYS, now: dt.datetime | None = None
 ) -> CertificateFiles:
-    """Make the authority of a cluster. Raises UnknownOption, FileExistsError."""
+    """Create the CA of a cluster. Raises UnknownOption, FileExistsError."""
     _check_name("cluster", cluster)
     key = ec.generate_private_key(ec.SECP256R1())
     name = _subject(f"quorumlog authority of {cluster}", cluster)
@@ -62,7 +62,7 @@ def make_authority(
 
 
 class Authority:
-    """The authority in a directory, ready to sign."""
+    """Signs node and client certificates with the CA in a directory."""
 
     def __init__(self, directory: Path, out: Path | None = None) -> None:
         """`out`: the directory for new certificates (default: the same). Raises UnknownOption."""
@@ -94,7 +94,7 @@ class Authority:
         days: float = CERTIFICATE_DAYS,
         now: dt.datetime | None = None,
     ) -> CertificateFiles:
-        """Make a node's certificate. `hosts`: its host names and addresses, without ports."""
+        """Create a node's certificate. `hosts`: its host names and addresses, without ports."""
         _check_name("node", node_id)
         if not hosts:
             raise UnknownOption("host: expected at least one host name or address of the node")
@@ -110,7 +110,7 @@ class Authority:
         days: float = CERTIFICATE_DAYS,
         now: dt.datetime | None = None,
     ) -> CertificateFiles:
-        """Make a client's certificate. Nodes with a table of grants ignore the roles."""
+        """Create a client's certificate. Nodes with a table of grants ignore the roles."""
         _check_name("client", name)
         uris = [identity.client_uri(self.cluster, name)]
         for role in sorted(set(roles)):

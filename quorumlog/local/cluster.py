@@ -21,7 +21,7 @@ _CLIENT = "local"
 
 
 class LocalCertificates:
-    """An authority, a certificate for each node, and one for a client that may do everything."""
+    """A CA, a certificate for each node, and a client certificate with all roles."""
 
     def __init__(self, directory: Path, cluster: str) -> None:
         self._directory = directory
@@ -91,12 +91,12 @@ class ProcessCluster:
             node.configure({"cluster": _NAME, "peers": peers, **tls})
 
     def start(self, *node_ids: str) -> None:
-        """Start these nodes, by default all; without waiting until they serve."""
+        """Start these nodes, by default all; without waiting until they are ready."""
         for node_id in node_ids or self._nodes:
             self[node_id].start()
 
     async def serving(self, *node_ids: str) -> None:
-        """Wait until these nodes, by default all, serve. Raises NodeEnded, TimeoutError."""
+        """Wait until these nodes, by default all, are ready. Raises NodeEnded, TimeoutError."""
         nodes = [self[node_id] for node_id in node_ids or self._nodes]
         async with asyncio.timeout(START_TIMEOUT_S):
             while not all(node.ready() for node in nodes):
@@ -113,7 +113,7 @@ class ProcessCluster:
         await self.kill()
 
     async def kill(self) -> None:
-        """Kill all nodes that run."""
+        """Kill all running nodes."""
         running = [node for node in self if node.is_running]
         for node in running:
             node.kill()

@@ -1,4 +1,4 @@
-"""ClusterObserver: asks the nodes of a local cluster for their status, and waits until they agree."""
+"""ClusterObserver: polls the status of a local cluster's nodes, and waits until they agree."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ _Result = TypeVar("_Result")
 
 
 class ClusterObserver:
-    """Sees each node as it describes itself. Used with `async with`.
+    """Requests each node's status from the node itself. Use it with `async with`.
 
     Nodes that are stopped, paused or in `removed` are left out. All methods that wait raise TimeoutError,
-    with the statuses seen last, and NodeEnded if a node has ended by itself.
+    with the statuses seen last, and NodeEnded if a node has exited unexpectedly.
     """
 
     def __init__(self, cluster: ProcessCluster) -> None:
@@ -75,7 +75,7 @@ class ClusterObserver:
         return await self._until(applied, f"every node has applied entry {committed}", timeout_s)
 
     async def statuses(self) -> Statuses:
-        """Return the status of each node that answers."""
+        """Return the status of each reachable node."""
         seen = await asyncio.gather(*(self._status(node) for node in self._responsive()))
         return {status.node_id: status for status in seen if status is not None}
 

@@ -1,4 +1,4 @@
-"""NodeProcess: one node on this machine, over any number of starts."""
+"""NodeProcess: a restartable node process on this machine."""
 
 from __future__ import annotations
 
@@ -31,18 +31,18 @@ os.execv(sys.argv[2], sys.argv[2:])
 
 
 class NodeEnded(QuorumlogError):
-    """A node process that should serve has ended."""
+    """A node process exited unexpectedly."""
 
     code = "NODE_ENDED"
 
     @property
     def lacks_port(self) -> bool:
-        """Whether it ended because one of its addresses was in use."""
+        """Whether it exited because one of its addresses was in use."""
         return "cannot be bound" in self.message
 
 
 class NodeProcess:
-    """One node. Its data, configuration, log and addresses stay the same over any number of starts."""
+    """One node. Its data, configuration, log and addresses are kept across restarts."""
 
     def __init__(self, node_id: str, directory: Path, addresses: Addresses) -> None:
         self.node_id = node_id
@@ -100,7 +100,7 @@ class NodeProcess:
     def start(self) -> None:
         """Start the process, without waiting until it serves. Raises MissingExtra.
 
-        It gets a session of its own: Ctrl-C reaches only the process that will stop it.
+        It runs in a new session: Ctrl-C reaches only the process that will stop it.
         """
         require("server", "a node")
         if self.addresses.kafka:
@@ -131,7 +131,7 @@ class NodeProcess:
         return None
 
     def check(self) -> None:
-        """Raise NodeEnded, with the end of its log, if the process has ended by itself."""
+        """Raise NodeEnded, with the end of its log, if the process has exited unexpectedly."""
         if self.is_running or self._may_end:
             return
         raise NodeEnded(
@@ -145,12 +145,12 @@ class NodeProcess:
         self._started().kill()
 
     def terminate(self) -> None:
-        """Send SIGTERM: the node hands over leadership and ends."""
+        """Send SIGTERM: the node transfers leadership and exits."""
         self._may_end = True
         self._started().terminate()
 
     def pause(self) -> None:
-        """Send SIGSTOP: the node keeps its connections and answers nothing."""
+        """Send SIGSTOP: the node keeps its connections but does not respond."""
         self._started().send_signal(signal.SIGSTOP)
         self.is_paused = True
 
@@ -160,14 +160,14 @@ class NodeProcess:
         self.is_paused = False
 
     def wait(self, timeout_s: float) -> int | None:
-        """Wait until the process has ended, and return its exit code; None: it still runs."""
+        """Wait until the process exits, and return its exit code; None on a timeout."""
         try:
             return self._started().wait(timeout_s)
         except subprocess.TimeoutExpired:
             return None
 
     async def ended(self, timeout_s: float) -> bool:
-        """Wait until the process has ended; False: it still runs."""
+        """Wait until the process exits; return False on a timeout."""
         return await asyncio.to_thread(self.wait, timeout_s) is not None
 
     def _started(self) -> subprocess.Popen[bytes]:

@@ -318,9 +318,7 @@ class LocalCluster:
 
     async def _delete(self, topics: Sequence[str]) -> None:
         for topic in topics:
-            with suppress(
-                UnknownTopic, Unavailable
-            ):  # the test may have deleted it; and no other test uses it
+            with suppress(UnknownTopic, Unavailable):  # already deleted, or harmless to leave
                 await self._observing().client.delete_topic(topic)
 
     def _end(self) -> None:

@@ -1,4 +1,4 @@
-"""Relay: stands between the nodes of a cluster, and delays, holds or cuts their connections.
+"""A TCP proxy between the nodes of a cluster, which delays, holds or cuts their connections.
 
 Peers dial the relay's address of a node, and the relay dials the node. The first frame, a Hello, names the
 node that dialled. Two nodes share one connection, which carries both directions. A link is a directed pair of
@@ -60,7 +60,7 @@ class Pipe:
 
 @dataclass(slots=True)
 class Relay:
-    """All addresses, links and connections."""
+    """Proxies all peer connections of a cluster, and applies the faults of each link."""
 
     dice: random.Random
     shapes: dict[Link, Shape] = field(default_factory=dict)
@@ -168,7 +168,7 @@ class Relay:
             await self.changed.wait_for(lambda: not self.shape(link).hold)
 
     async def obey(self, command: Mapping[str, Any]) -> int:
-        """Change the faults as a command says; return the number of connections that it broke."""
+        """Apply a fault command; return the number of connections that it broke."""
         if command.get("heal"):
             self.shapes.clear()
             self.refused.clear()

@@ -64,7 +64,7 @@ spec:
                   fieldPath: metadata.name
             - name: QUORUMLOG_CLUSTER
               value: "quorumlog"
-            # The first three pods found the cluster.
+            # The first three pods bootstrap the cluster.
             - name: QUORUMLOG_PEERS
               value: dns:quorumlog-headless:9651
             - name: QUORUMLOG_DATA
@@ -75,7 +75,7 @@ spec:
               value: 0.0.0.0:9652
             - name: QUORUMLOG_WIRE__LISTEN
               value: 0.0.0.0:9653
-            # For the command in this container: kubectl exec quorumlog-0 -- quorumlog cluster status
+            # For the CLI in this container: kubectl exec quorumlog-0 -- quorumlog cluster status
             - name: QUORUMLOG_SERVERS
               value: localhost:9650
           ports:
@@ -113,7 +113,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # A leader hands over while everything runs. Then the services have time to forget this pod.
+                # Transfer leadership first, then give the services time to drop this pod.
                 command:
                   - sh
                   - -c

@@ -5,7 +5,7 @@ image: quorumlog:0.3.0
 # The name of the cluster is part of its data: choose it once.
 cluster: quorumlog
 
-# The first three pods found the cluster. Members are added and removed by hand, before and after you change this:
+# The first three pods bootstrap the cluster. Members are added and removed by hand, before and after you change this:
 # docs/how-to/kubernetes.md.
 replicas: 3
 
@@ -18,7 +18,7 @@ storage:
   # Empty: the default class.
   class: ""
 
-# A limit for the processor would stop a node for up to 100 ms at a time, and cause elections.
+# A CPU limit would throttle a node for up to 100 ms at a time, and cause elections.
 resources:
   requests:
     cpu: 500m

@@ -1,5 +1,5 @@
 # Made by tools/generate_kubernetes.py from chart/templates/disruption-budget.yaml.
-# When hosts are emptied or updated, pods go one after the other.
+# When hosts are drained, only one pod is evicted at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -64,7 +64,7 @@ spec:
                   fieldPath: metadata.name
             - name: QUORUMLOG_CLUSTER
               value: "quorumlog"
-            # The first three pods found the cluster.
+            # The first three pods bootstrap the cluster.
             - name: QUORUMLOG_PEERS
               value: dns:quorumlog-headless:9651
             - name: QUORUMLOG_DATA
@@ -81,7 +81,7 @@ spec:
               value: /etc/quorumlog/node/tls.key
             - name: QUORUMLOG_TLS__AUTHORITY
               value: /etc/quorumlog/node/ca.crt
-            # For the command in this container: kubectl exec quorumlog-0 -- quorumlog cluster status
+            # For the CLI in this container: kubectl exec quorumlog-0 -- quorumlog cluster status
             - name: QUORUMLOG_SERVERS
               value: localhost:9650
             - name: QUORUMLOG_CA
@@ -128,7 +128,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # A leader hands over while everything runs. Then the services have time to forget this pod.
+                # Transfer leadership first, then give the services time to drop this pod.
                 command:
                   - sh
                   - -c
@@ -172,7 +172,7 @@ spec:
               csi.cert-manager.io/key-usages: digital signature,server auth,client auth
               csi.cert-manager.io/key-algorithm: ECDSA
               csi.cert-manager.io/fs-group: "9650"
-        # For the command in this container. It names no role, and so may do everything.
+        # For the CLI in this container. It names no role, so it has full access.
         - name: operator-certificate
           csi:
             driver: csi.cert-manager.io

@@ -1,1 +1,1 @@
-"""`quorumlog grant`, `role`, `access` and `whoami`: what clients may do."""
+"""`quorumlog grant`, `role`, `access` and `whoami`: access control."""

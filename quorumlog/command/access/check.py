@@ -43,7 +43,7 @@ async def whoami(options: Options) -> int:
     """Print your client name and roles."""
     client = client_of(options)
     try:
-        found = await client.check_access()  # without connect(), which takes a role
+        found = await client.check_access()  # without connect(), which requires a role
     finally:
         await client.close()
     if print_structured(found, options.output):

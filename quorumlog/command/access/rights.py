@@ -1,4 +1,4 @@
-"""Rights on the command line: which options say them, and how they are shown."""
+"""The options and table columns for the permissions of grants and roles."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ PRODUCERS = click.option(
 
 
 def rights_of(options: Options) -> dict[str, Any]:
-    """Return them as the client takes them."""
+    """Return the permissions in the options as keyword arguments for the client."""
     return {
         "roles": _split([options.roles]),
         "topics": _split(options.topics),
@@ -65,6 +65,6 @@ def columns(rights: Rights) -> list[str]:
 
 
 def _split(texts: Sequence[str]) -> list[str] | None:
-    """The client refuses an empty text: it might have been a variable that is not set."""
+    """Split comma-separated names. An empty value, such as an unset variable, gives [], which is rejected."""
     names = [[each.strip() for each in text.split(",") if each.strip()] for text in texts]
     return ([] if [] in names else [each for part in names for each in part]) if texts else None

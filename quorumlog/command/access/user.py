@@ -132,7 +132,7 @@ async def _set(options: Options, password: str | None, *, exists: bool) -> int:
 
 
 async def _expect(client: AsyncClient, name: str, *, exists: bool) -> None:
-    """A mistyped name must neither lock out another user nor leave a leaked password in force."""
+    """Check whether the user exists, so that a typo cannot lock out a user or leave a leaked password."""
     from quorumlog.client.base.errors import InvalidRequest
 
     found = any(each.name == name for each in await client.list_users(consistency="linearizable"))

@@ -41,7 +41,7 @@ _MAX_RATE = 1e9
 
 
 def _done(options: Options, **job: Any) -> Any | None:
-    """Return the result of a job; None: it has failed, and that was said."""
+    """Run a backup job and return its result. On failure, print the error and return None."""
     try:
         return run_job(target=options.target, **job)
     except BackupFailed as error:
@@ -265,14 +265,14 @@ def _restore_topic(options: Options) -> int:
 
 
 def _cluster_of(options: Options) -> dict[str, Any]:
-    """Return how the process reaches the running cluster."""
+    """Return the connection settings for the backup process."""
     tls = tls_of(options)
     files = None if tls is None else {name: str(value) for name, value in asdict(tls).items()}
     return {"servers": servers_of(options), "tls": files}
 
 
 def keys_of(options: Options) -> str:
-    """Read the keys here: the file may be a pipe that only this process has."""
+    """Read --key-file in this process, because it may be a pipe that the child does not inherit."""
     try:
         return text_of(read_path(options.key_file)) if options.key_file else ""
     except BadText as error:

@@ -1,4 +1,4 @@
-"""Runs quorumlog.backup in a process of its own, and shows its progress: this command knows no node."""
+"""Runs quorumlog.backup as a child process, so that the CLI does not import the server."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ END_S = 10.0
 
 
 class BackupFailed(Exception):
-    """The process has said why."""
+    """A backup job failed; the message gives the reason."""
 
 
 def run_job(**job: Any) -> Any:
-    """Do a job of quorumlog.backup and return its result. Raises BackupFailed."""
+    """Run a job, print its progress, and return its result. Raises BackupFailed."""
     child = python_child("quorumlog.backup")
-    # In a session of its own: Ctrl-C reaches only this process, which ends the other without a traceback.
+    # A new session: Ctrl-C reaches only this process, which stops the child without a traceback.
     process = subprocess.Popen(
         child.command,
         env=child.environment,

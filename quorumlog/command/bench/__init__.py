@@ -1,1 +1,1 @@
-"""`quorumlog bench`: clients.py puts load on a cluster; load.py: its plan and figures (no I/O)."""
+"""`quorumlog bench`: clients.py generates load; load.py schedules it and computes the results."""

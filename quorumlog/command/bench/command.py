@@ -229,7 +229,7 @@ async def _delete(client: AsyncClient, topic: str) -> None:
 async def _measure(
     client: AsyncClient, topic: str, load: Load, options: Options, stop: Stop
 ) -> dict[str, Figures]:
-    """Run the load. Return the figures of each side, by its name."""
+    """Run the load. Return the results of producing and consuming, by row name."""
     import secrets
     from dataclasses import replace
     from random import Random

@@ -1,4 +1,4 @@
-"""The plan and the figures of a load for `quorumlog bench`. No I/O.
+"""The schedule and the results of a load for `quorumlog bench`. No I/O.
 
 With a rate, a load is an open loop: each operation has a planned start, and its latency counts from then, so
 operations that a stall delays count as late, too. Without a rate it is a closed loop: the next operation
@@ -136,7 +136,7 @@ class Figures:
 
 
 def figures(meter: Meter) -> Figures:
-    """Return the figures so far."""
+    """Return the results so far."""
     elapsed_s = max(meter.ended_s - meter.began_s, 0.0)
     latencies = meter.latencies
 

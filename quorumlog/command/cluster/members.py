@@ -249,7 +249,7 @@ def _wide_row(status: ClusterStatus, member: Member) -> tuple[object, ...]:
 
 
 def print_notes(status: ClusterStatus) -> None:
-    """Print the problems of all nodes, a line each: they are too long for the table."""
+    """Print each node's problems on separate lines, because they are too long for the table."""
     for node in status.nodes:
         for text in notes_on(status, node.node_id):
             say(f"  {node.node_id}: {text}")

@@ -1,4 +1,4 @@
-"""`quorumlog cluster reset`: begins a new cluster with the data of one surviving node."""
+"""`quorumlog cluster reset`: starts a new cluster from the data of one surviving node."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def _reset(options: Options, new: Path) -> int:
         raise BackupFailed(f"{options.directory} is not the data directory of a node")
     if not new.parent.is_dir():
         raise BackupFailed(f"directory {new.parent} does not exist")
-    # Within a directory that exists: it may be a mount point, and its parent small or read-only.
+    # Prefer the new directory itself: it may be a mount point whose parent is small or read-only.
     with tempfile.TemporaryDirectory(prefix=".backup-", dir=new if new.is_dir() else new.parent) as backup:
         found = run_job(do="inspect", target=backup, directory=options.directory, to=str(new))
         node, cluster = found["node_id"], found["cluster"]
@@ -81,7 +81,7 @@ def _reset(options: Options, new: Path) -> int:
 
 
 def _losses(found: Mapping[str, Any]) -> str:
-    """Return how far the node's log reaches, and what that means."""
+    """Describe where the node's log ends, and what a reset may lose."""
     lines = [f"{found['node_id']} has the log of {found['cluster']} up to entry {found['raft_index']}."]
     if found["time_ms"]:
         lines.append(f"Its last change was at {dt.datetime.fromtimestamp(found['time_ms'] / 1000):%F %T}.")

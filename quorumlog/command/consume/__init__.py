@@ -1,1 +1,1 @@
-"""`quorumlog consume` and `tail`: printer.py prints records; selection.py and record_format.py shape them."""
+"""`quorumlog consume` and `tail`: printer.py prints records; record_format.py compiles templates."""

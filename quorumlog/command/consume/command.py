@@ -265,7 +265,7 @@ async def _print(
                     break
                 shown = show(batch, left)
                 left -= shown
-                if group and not left:  # the group goes on behind the last record that was printed
+                if group and not left:  # the group resumes after the last printed record
                     last = selection.records(batch)[shown - 1]
                     await consumer.seek(batch.topic, batch.partition, last.offset + 1)
     return 0

@@ -31,8 +31,8 @@ async def end_offsets(client: AsyncClient, topics: Sequence[str]) -> dict[tuple[
 class GroupEnd:
     """Ends when the group has committed the end offsets.
 
-    Reaching the end of the own assignment is not enough: a rebalance may bring more partitions, such as those
-    of a member that has crashed.
+    Reaching the end of this consumer's assignment is not enough: a rebalance may bring more partitions, such
+    as those of a member that has crashed.
     """
 
     def __init__(

@@ -20,7 +20,7 @@ from quorumlog.command.terminal.control_bytes import visible, visible_json
 from quorumlog.command.terminal.times import local, readable
 from quorumlog.command.terminal.whole_output import has_hung_up
 
-Show: TypeAlias = Callable[[RecordBatch, int], int]  # prints at most so many records, returns how many
+Show: TypeAlias = Callable[[RecordBatch, int], int]  # prints up to N records, returns the count
 
 _LOOK_S = 0.5
 
@@ -75,7 +75,7 @@ def _show_pretty(records: Sequence[Record]) -> int:
 
 
 def pretty(record: Record) -> str:
-    """Format a record for reading: place, time, key and headers on a line, then the value."""
+    """Format a record for reading: position, time, key and headers on a line, then the value."""
     parts = [f"{record.topic}/{record.partition} offset {record.offset}", readable(local(record.datetime))]
     parts += [f"key {_text(record.key)}"] if record.key is not None else []
     parts += [f"{name}: {_text(content)}" for name, content in record.headers]

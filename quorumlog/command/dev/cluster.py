@@ -126,7 +126,7 @@ class DevCluster:
             self.directory.rmdir()
 
     def _spawn(self) -> subprocess.Popen[bytes]:
-        """Start the supervisor, in a session of its own: it outlives the terminal and its Ctrl-C."""
+        """Start the supervisor, in a new session, so that it survives Ctrl-C and closing the terminal."""
         child = python_child("quorumlog.command.dev.supervisor", str(self.directory))
         with (self.directory / LOG).open("ab") as log:
             return subprocess.Popen(
@@ -159,7 +159,7 @@ class DevCluster:
             await asyncio.sleep(_LOOK_AGAIN_S)
 
     def _ended_node(self) -> str | None:
-        """Return a node that has ended, if the supervisor has started the nodes."""
+        """Return a node that has exited, if the supervisor has started the nodes."""
         state = self.state()
         if state is None or not state.supervisor:
             return None
@@ -181,7 +181,7 @@ def take_lock(directory: Path) -> int | None:
 
 
 def _addresses(known: DevState | None, count: int | None, port: int | None) -> list[Addresses]:
-    """Return the addresses without Kafka's: the known ones, unless the user asks for a port."""
+    """Return the non-Kafka addresses: those of the previous run, unless a port is given."""
     if known is not None and port is None:
         return [replace(node.addresses, kafka="") for node in known.nodes]
     number_of = count or (len(known.nodes) if known is not None else _NODES)

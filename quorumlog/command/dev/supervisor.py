@@ -1,4 +1,4 @@
-"""Supervisor: runs the nodes of a background cluster, and restarts those that end.
+"""Supervisor: runs the nodes of a background cluster, and restarts those that exit.
 
     python -m quorumlog.command.dev.supervisor DIRECTORY
 
@@ -28,7 +28,7 @@ _LASTED_S = 60.0  # a node that ran this long restarts at once
 
 
 class Supervisor:
-    """One run of the cluster."""
+    """Starts the nodes, restarts them with exponential backoff, and records their process ids."""
 
     def __init__(self, directory: Path, state: DevState) -> None:
         self._directory = directory

@@ -1,1 +1,1 @@
-"""`quorumlog doctor`: evidence.py asks the nodes; checkup.py draws conclusions (no I/O)."""
+"""`quorumlog doctor`: evidence.py queries the nodes; checkup.py evaluates the checks (no I/O)."""

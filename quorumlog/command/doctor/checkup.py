@@ -1,9 +1,9 @@
-"""The checks of `quorumlog doctor`: conclusions from evidence. No I/O.
+"""The checks of `quorumlog doctor`, evaluated on the collected evidence. No I/O.
 
 ok        nothing to do
 warning   it works, but is slow, or will fail later
 failed    it does not work now
-unknown   the node does not answer, or its version does not report it
+unknown   the node is unreachable, or its version does not report it
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Clock:
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """The answer of an address to this machine; without one, `error` is the cause and the rest None."""
+    """The response of one address. If it is unreachable, `error` is the cause and the rest is None."""
 
     address: str
     given: bool  # by the user; otherwise a node advertises it
@@ -64,7 +64,7 @@ class Probe:
 
 @dataclass(frozen=True, slots=True)
 class HttpProbe:
-    """The answer of a node's /readyz; without an answer, the code is 0 and the text is the cause."""
+    """The response of a node's /readyz. If it is unreachable, `code` is 0 and `text` is the cause."""
 
     node_id: str
     address: str
@@ -77,13 +77,13 @@ class Evidence:
     """The input of all checks."""
 
     time_ms: int
-    version: str  # of this command
+    version: str  # of the CLI
     probes: tuple[Probe, ...]
     status: ClusterStatus | None  # from the leader, or the first node that answers; None: no node does
     http: tuple[HttpProbe, ...]
     speaks_tls: bool
     certificate_expires_ms: int = 0  # of the client's certificate; 0: there is none
-    largest: tuple[tuple[str, int], ...] = ()  # topics and their bytes, if a disk has little room
+    largest: tuple[tuple[str, int], ...] = ()  # topics and their bytes, if a disk is nearly full
     table_usage: tuple[
         tuple[str, int, int], ...
     ] = ()  # name, used and limit, if a state table is nearly full
@@ -98,7 +98,7 @@ class Evidence:
         return tuple(merged[name] for name in sorted(merged))
 
     def reached(self, node_id: str) -> Probe | None:
-        """Return the fastest probe of a node that answers."""
+        """Return the fastest probe of a reachable node."""
         probes = [probe for probe in self.probes if probe.node is not None and probe.node.node_id == node_id]
         return min(probes, key=lambda probe: probe.round_trip_s or 0, default=None)
 
@@ -213,7 +213,7 @@ def _versions(evidence: Evidence) -> Iterator[Check]:
 
 
 def _feature_level(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
-    """Mention a level that can be raised. A node that is down or too old reports no level."""
+    """Warn if the feature level can be raised. A node that is down or too old reports no level."""
     supported = min((node.feature_level_max for node in evidence.nodes), default=0)
     if 0 < status.feature_level < supported:
         found = f"the log has level {status.feature_level}, and all nodes support level {supported}"
@@ -421,7 +421,7 @@ def _fsync(node: NodeStatus) -> Check:
 
 
 def has_little_room(node: NodeStatus) -> bool:
-    """Is the disk of a node nearly full?"""
+    """Return whether a node's disk is nearly full."""
     part = node.disk_free_bytes / (node.disk_total_bytes or 1)
     return node.disk_total_bytes > 0 and (node.disk_free_bytes < DISK_BYTES_FAILED or part < DISK_PART_MIN)
 

@@ -1,4 +1,4 @@
-"""Collects the evidence for checkup.py: the answers of every address, and of every node's HTTP port."""
+"""Collects the evidence for checkup.py: probes every address, and every node's HTTP port."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _TABLE_METRIC = re.compile(
 
 
 async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
-    """Ask all nodes, for a few seconds at most. Raises UnknownOption if a file for TLS is unreadable."""
+    """Probe all nodes within a few seconds. Raises UnknownOption if a file for TLS is unreadable."""
     link = GrpcLink("quorumlog-cli", tls)
     try:
         given = await _probe_all(link, addresses, given=True)
@@ -64,7 +64,7 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
 
 
 async def _largest(addresses: list[str], tls: Tls | None) -> tuple[tuple[str, int], ...]:
-    """Return the topics that hold most, with their bytes; none if no node says so in time."""
+    """Return the largest topics and their sizes, or nothing if a request fails."""
     sizes: dict[str, int] = {}
     try:
         async with AsyncClient(addresses, tls=tls, request_timeout_ms=int(_ANSWER_S * 1000)) as client:
@@ -90,7 +90,7 @@ async def _probe_all(link: Link, addresses: Iterable[str], *, given: bool) -> li
 
 
 async def _probe(link: Link, address: str, *, given: bool) -> Probe:
-    """Ask an address several times; the first request opens the connection."""
+    """Measure the round trip to an address several times; the first request opens the connection."""
     trips = []
     try:
         try:
@@ -137,7 +137,7 @@ async def _status(link: Link, probes: Iterable[Probe]) -> ClusterStatus | None:
 
 
 async def _closed(addresses: list[str]) -> frozenset[str]:
-    """Return the addresses that take no TCP connection from this machine."""
+    """Return the addresses that accept no TCP connection from this machine."""
 
     async def is_open(address: str) -> bool:
         host, _, port = address.rpartition(":")
@@ -155,7 +155,7 @@ async def _closed(addresses: list[str]) -> frozenset[str]:
 
 
 def _ready(node: NodeStatus, tls: Tls | None) -> HttpProbe:
-    """Ask a node's /readyz."""
+    """Request a node's /readyz."""
     try:
         status, text = get(node.http_address, "/readyz?verbose", tls, _TEXT_BYTES)
     except OSError as error:

@@ -1,11 +1,11 @@
-"""`quorumlog generate`: what Prometheus, Alertmanager and Grafana need to watch a cluster.
+"""`quorumlog generate`: configuration files for Prometheus, Alertmanager and Grafana.
 
-alerts.py         the alerts, and what they are computed from
+alerts.py         the alerting and recording rules
 rule_file.py      the rule file that Prometheus reads
 scraping.py       the configuration of Prometheus for one cluster
 dashboards.py     the dashboards
-panels.py         panels and variables as Grafana has them
-yaml_text.py      plain values as YAML, for people to read
+panels.py         Grafana's JSON for panels and variables
+yaml_text.py      a small YAML writer
 
 `deploy/prometheus` and `deploy/grafana` hold the results; `make check` compares them.
 """

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-# critical: writes fail, or records are in danger. warning: it works, and will not for ever. info: no hurry.
+# critical: writes fail, or records are in danger. warning: action is needed soon. info: not urgent.
 Severity: TypeAlias = Literal["critical", "warning", "info"]
 
 JOB: Final = "quorumlog"  # the name of the scrape job
@@ -18,7 +18,7 @@ JOB: Final = "quorumlog"  # the name of the scrape job
 
 @dataclass(frozen=True, slots=True)
 class Recording:
-    """A series that Prometheus computes again and again."""
+    """A Prometheus recording rule."""
 
     record: str
     expr: str
@@ -26,7 +26,7 @@ class Recording:
 
 @dataclass(frozen=True, slots=True)
 class Alert:
-    """An alert. `wait`: how long its expression has to hold; "": not at all."""
+    """An alerting rule. `wait` is its `for` duration; if that is empty, it fires immediately."""
 
     name: str
     severity: Severity
@@ -48,7 +48,7 @@ APPEND_P99: Final = Recording(
 histogram_quantile(0.99,
   sum by (cluster, le) (rate(quorumlog_append_duration_seconds_bucket[5m])))""",
 )
-# Every node counts the same appends, and knows the lag of groups; the leader knows it best.
+# Every node reports the same appends. Consumer lag is most current at the leader.
 RECORDS_IN: Final = Recording(
     "topic:quorumlog_records_in:rate5m",
     "max by (cluster, topic) (rate(quorumlog_records_in_total[5m]))",

@@ -1,4 +1,4 @@
-"""`quorumlog generate prometheus | alerts | grafana`: files that watch a cluster."""
+"""`quorumlog generate prometheus | alerts | grafana`: monitoring configuration."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ def dashboard_files(names: tuple[str, ...] = _NAMES) -> Mapping[str, str]:
 
 
 def _write(options: Options, files: Mapping[str, str]) -> int:
-    """Print the files, or write them; ask before one is replaced that differs."""
+    """Print the files, or write them; ask before overwriting one that differs."""
     if options.output is None:
         say("".join(files.values()), end="")
         return 0

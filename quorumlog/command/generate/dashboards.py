@@ -46,11 +46,11 @@ def _quantiles(metric: str, chosen: str) -> tuple[Query, ...]:
     )
 
 
-# Every node counts all appends: the one that has come furthest is right.
+# Every node counts all appends, so take the maximum.
 _RECORDS_IN: Final = f"max by (cluster, topic) ({_rate('quorumlog_records_in_total', _ALL)})"
 _BYTES_IN: Final = f"max by (cluster, topic) ({_rate('quorumlog_bytes_in_total', _ALL)})"
 
-# Of a group's lag the leader knows most.
+# Consumer lag is most current at the leader.
 _LEADS: Final = "and on (cluster, instance) quorumlog_is_leader == 1"
 
 OVERVIEW: Final = (

@@ -1,4 +1,4 @@
-"""Panels, variables and dashboards, as Grafana's JSON has them."""
+"""Builds Grafana's JSON for panels, variables and dashboards."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Query:
 class Panel:
     """One panel. `unit`: one of Grafana's: "s", "bytes", "ops", "short", "percentunit".
 
-    `alarming`: from this value on it is red; below it, if `low_is_bad`.
+    Values from `alarming` upwards are red; with `low_is_bad`, the values below it are.
     """
 
     title: str
@@ -48,7 +48,7 @@ class Panel:
 
 @dataclass(frozen=True, slots=True)
 class Variable:
-    """A choice above the panels: values of a label of a metric."""
+    """A dashboard variable, which offers the values of one label of a metric."""
 
     name: str
     metric: str
@@ -153,7 +153,7 @@ def _source_variable() -> Json:
 
 
 def _variable(variable: Variable) -> Json:
-    """Return a choice of one value, several or all. All includes nodes without that label."""
+    """Return a multi-value variable. "All" also matches series without the label."""
     chosen = "" if variable.name == "cluster" else '{cluster=~"$cluster"}'
     values = f"label_values({variable.metric}{chosen}, {variable.label})"
     return {

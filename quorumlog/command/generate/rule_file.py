@@ -28,8 +28,8 @@ _WINDOW = re.compile(r"(?<=\[)[^\]]+(?=\])|(?<=\boffset )\w+")
 def rule_file(runbooks: str = "", faster: int = 1) -> str:
     """Return the file as text.
 
-    `runbooks`: the address of the page; "": it is named as a file of the project. `faster`: all durations are
-    so many times shorter, to try the alerts out.
+    `runbooks` is the URL of the runbooks; if it is empty, alerts name the file in the repository. All
+    durations are divided by `faster`, for testing the alerts.
     """
     recordings: list[Value] = [
         {"record": each.record, "expr": _hastened(each.expr, faster)} for each in RECORDINGS

@@ -18,7 +18,7 @@ _HEAD: Final = """\
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """The files that Prometheus shows and trusts, by their absolute paths."""
+    """The absolute paths of the CA certificate, client certificate and key that Prometheus uses."""
 
     ca: str
     cert: str

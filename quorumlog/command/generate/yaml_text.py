@@ -1,7 +1,7 @@
-"""Plain values as YAML that people read.
+"""Writes plain values as readable YAML.
 
-The command has no YAML library unless the extra `cli` is installed, and that one breaks long expressions into
-pieces. This writes the little that rule files need: mappings, lists, texts, numbers, true and false.
+PyYAML is installed only with the extra `cli`, and it wraps long expressions. This module writes the subset
+that rule files need: mappings, lists, strings, numbers and booleans.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 Value: TypeAlias = "str | int | float | bool | Sequence[Value] | Mapping[str, Value]"
 
-# Texts that every YAML reader takes for texts, without quotes: words, paths and durations.
+# Strings that every YAML parser reads as strings without quotes: words, paths and durations.
 _PLAIN = re.compile(r"[A-Za-z_][\w./-]*( [A-Za-z_(][\w./()-]*)*|\d+(ms|[smhd])")
 _WORDS = {"true", "false", "yes", "no", "on", "off", "null", "y", "n"}
 
@@ -24,7 +24,7 @@ def to_yaml(value: Mapping[str, Value]) -> str:
 
 
 def _lines(key: str, value: Value) -> Iterator[str]:
-    """Yield the lines of a value under its key, or behind the dash of a list."""
+    """Yield the lines of a value under its key, or after the dash of a list."""
     if isinstance(value, Mapping) and value:
         yield key
         yield from (f"  {line}" for line in _mapping(value))
@@ -53,7 +53,7 @@ def _item(value: Value) -> Iterator[str]:
 
 
 def _is_block(text: str) -> bool:
-    """Can a text stand as it is, line by line?"""
+    """Return whether a string can be written as a literal block scalar."""
     lines = text.split("\n")
     return len(lines) > 1 and all(line.isprintable() and line.strip() for line in lines) and text[0] != " "
 

@@ -303,7 +303,7 @@ def _ms(duration_s: float | None) -> int | None:
 
 
 def _weights(given: Sequence[str]) -> dict[str, int] | None:
-    """Return the weights of topics; None: they stay. Raises UnknownOption."""
+    """Parse the --weight options; None leaves the weights unchanged. Raises UnknownOption."""
     from quorumlog.client.base.errors import UnknownOption
 
     weights = {}
@@ -391,13 +391,13 @@ def _print_summary(group: ConsumerGroup) -> None:
 
 
 def _waiting_s(group: ConsumerGroup, topic: str, now_ms: int) -> int:
-    """Return for how long the oldest record of a topic has been waiting for the group."""
+    """Return the age in seconds of the group's oldest unprocessed record in a topic."""
     since = [each.waiting_since_ms for each in group.partitions if each.topic == topic]
     return max(0, now_ms - min(filter(None, since), default=now_ms)) // 1000
 
 
 def _waits(group: ConsumerGroup) -> list[str]:
-    """Return what keeps partitions from being read now."""
+    """Return the reasons why partitions are not being consumed."""
     names = {member.member_id: member.name for member in group.members}
     partitions = [each for each in group.partitions if not each.topic.startswith(PREFIX)]
     lines = [why for each in partitions if (why := _why_waiting(each, names))]

@@ -1,4 +1,4 @@
-"""`quorumlog group pause | resume | peek | redrive`: what queues have beside other groups."""
+"""`quorumlog group pause | resume | peek | redrive`: the commands that apply only to queues."""
 
 from __future__ import annotations
 
@@ -137,9 +137,9 @@ async def _redrive(options: Options) -> int:
 
 
 def describe_queue(group: Group) -> None:
-    """Print what `group describe` shows of a queue."""
+    """Print a queue's partitions, counters and pause, for `group describe`."""
     queue = group.queue
-    assert queue is not None, "the caller has looked"
+    assert queue is not None, "the group is a queue"
     rows = [
         [each.topic, each.partition, each.offset, each.end, each.lag, each.failed or None, each.stuck or None]
         for each in group.partitions

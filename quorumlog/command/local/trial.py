@@ -1,4 +1,4 @@
-"""Trial: what `quorumlog local` does with its cluster.
+"""The smoke test that `quorumlog local` runs on its cluster.
 
     start the nodes -> wait for a leader -> send every line through a follower -> read it back from another
     follower -> compare -> suggest commands -> serve until Ctrl-C
@@ -69,7 +69,7 @@ class Report:
 
 
 class Trial:
-    """One run."""
+    """Starts a local cluster, produces a file to it, and verifies what a consumer reads back."""
 
     def __init__(
         self,
@@ -144,7 +144,7 @@ class Trial:
             raise ConnectionFailed(str(error), hint=f"see the logs: {self._directory}/*.log") from None
 
     def _followers(self, leader_id: str) -> tuple[NodeProcess, NodeProcess]:
-        """Return two followers; of a cluster with one node, that node twice."""
+        """Return two followers. In a single-node cluster, return that node twice."""
         followers = [node for node in self._nodes if node.node_id != leader_id] or list(self._nodes)
         return followers[0], followers[-1]
 
@@ -220,7 +220,7 @@ class Trial:
             await asyncio.sleep(_LOOK_AGAIN_S)
 
     async def _serve(self, stopping: asyncio.Event) -> None:
-        """Serve until `stopping` is set. Report nodes that end by themselves."""
+        """Serve until `stopping` is set. Report nodes that exit unexpectedly."""
         gone: set[str] = set()
         while not stopping.is_set():
             for node in self._nodes:

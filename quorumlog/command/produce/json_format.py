@@ -9,7 +9,7 @@ from typing import Any
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.command.shell.exact_json import Number, dumps, loads
 
-# The old place of a record does not determine the new one; "timestamp" is timestamp_ms for reading.
+# A record's old position does not determine its new one; "timestamp" only repeats timestamp_ms.
 _IGNORED = {"topic", "partition", "offset", "append_time_ms", "timestamp"}
 _USED = {"key", "key_base64", "value", "value_base64", "headers", "timestamp_ms"}
 

@@ -1,4 +1,4 @@
-"""LineParser: what the options of `quorumlog produce` say about its input. No I/O."""
+"""Parses the input of `quorumlog produce` according to its options. No I/O."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _JSON_GROWTH = 34
 
 
 class LineParser:
-    """Converts lines to records, as the options say."""
+    """Converts input lines to records."""
 
     def __init__(self, options: Options) -> None:
         """Raises UnknownOption."""

@@ -56,14 +56,14 @@ async def send_lines(options: Options) -> int:
 
 
 class LineProducer:
-    """One run: what it sent, and the results."""
+    """Sends the input, and counts acknowledged, failed and skipped records."""
 
     def __init__(self, options: Options) -> None:
         """Raises UnknownOption."""
         self._options = options
         self._lines = LineParser(options)
         # Deliveries in flight, with the position in the input after each; None: the end. put() never blocks,
-        # since a cancellation would lose the delivery: _send() waits for room before it sends.
+        # since a cancellation would lose the delivery: _send() waits for queue capacity before it sends.
         self._deliveries: asyncio.Queue[tuple[Delivery | BatchDelivery, int] | None] = asyncio.Queue()
         self._taken = asyncio.Event()  # set when a delivery leaves the queue
         self._in_hand = 0  # records of the current delivery

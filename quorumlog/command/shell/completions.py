@@ -58,7 +58,7 @@ def _starting_with(text: str, names: Iterable[str]) -> list[str]:
 
 
 def _look_up(kind: str, options: Options) -> list[str]:
-    """Ask the cluster for names; return none if it does not answer quickly."""
+    """Fetch names from the cluster; return none if it does not respond quickly."""
     from quorumlog.client.base.errors import QuorumlogError
     from quorumlog.command.shell.connection import client_of, run
 

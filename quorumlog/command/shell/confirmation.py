@@ -1,4 +1,4 @@
-"""The question before an action that cannot be undone."""
+"""The confirmation prompt for irreversible actions."""
 
 from __future__ import annotations
 

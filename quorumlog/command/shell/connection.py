@@ -43,7 +43,7 @@ class Setting:
 
     @property
     def rank(self) -> int:
-        """0 for an option, 1 for a variable, 2 for a profile: the lowest counts."""
+        """0 for an option, 1 for a variable, 2 for a profile: the lowest takes precedence."""
         return 0 if self.source.startswith("--") else 2 if self.source.startswith("profile") else 1
 
 
@@ -128,7 +128,7 @@ def _way_in(settings: dict[str, Setting | None]) -> str:
 
 
 def _secret_source(kind: str, settings: dict[str, Setting | None]) -> Setting | None:
-    """Return the file of the password or token; a setting without a value: its variable has it."""
+    """Return the source of the password or token. An empty value means the environment variable."""
     file = settings[f"{kind}-file"]
     if os.environ.get(variable(kind)) and (file is None or file.rank > 1):
         return Setting("", variable(kind))

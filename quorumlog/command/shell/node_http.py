@@ -1,4 +1,4 @@
-"""Reads what nodes serve over HTTP."""
+"""A minimal client for a node's HTTP endpoints."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ METRICS_BYTES: Final = 16 << 20  # the most that is read of /metrics
 
 
 def get(address: str, path: str, tls: Tls | None, most: int) -> tuple[int, str]:
-    """Return status and text of a page, of which at most so many bytes are read. Raises OSError."""
+    """Return the status code and up to `most` bytes of the body. Raises OSError."""
     host, _, port = address.rpartition(":")
     host = host.strip("[]")
     if tls is None:

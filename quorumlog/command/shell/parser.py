@@ -1,4 +1,4 @@
-"""Commands and groups of commands: those of click, with our own help and errors, and loaded when needed.
+"""Subclasses of click's commands and groups, with custom help, custom errors and lazy loading.
 
 A command is a function, or a coroutine function, that takes Options and returns the exit code. Its docstring
 is its help text.
@@ -27,7 +27,7 @@ Parameters = Sequence[click.Parameter]
 
 
 class Argument(click.Argument):
-    """An argument with a help text; that of click has one only from 8.5 on."""
+    """An argument with a help text, which click supports only from version 8.5."""
 
     def __init__(self, *declarations: Any, about: str = "", **settings: Any) -> None:
         super().__init__(*declarations, **settings)
@@ -74,7 +74,7 @@ _HELP_ALL = _help_option("--help-all", "also show common options: -s, --profile,
 
 
 class Command(click.Command):
-    """One command."""
+    """A click command whose callback takes Options, may be async, and returns the exit code."""
 
     allow_extra_args = True  # parse_args() has its own error message
 

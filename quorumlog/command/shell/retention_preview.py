@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from quorumlog.client.admin.describe import Topic
     from quorumlog.client.aio import AsyncClient
 
-# The size limit also counts indexes and views: about this much for an entry with one batch, and per record.
+# The size limit also counts the indexes: about this much for an entry with one batch, and per record.
 _ENTRY_BYTES = 96
 _RECORD_BYTES = 4
 

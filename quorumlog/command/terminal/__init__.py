@@ -1,1 +1,1 @@
-"""Printing for people and for programs: nothing here knows options, or a cluster."""
+"""Terminal and machine-readable output. Nothing here parses options or contacts a cluster."""

@@ -1,4 +1,4 @@
-"""Advice for users whose node does not answer, by the cause. No I/O."""
+"""Troubleshooting hints for each cause of a connection failure. No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node's role and its problems, in words. No I/O."""
+"""Describes a node's role and problems. No I/O."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def role_of(status: ClusterStatus, node: NodeStatus) -> str:
 
 
 def is_from_outside(status: ClusterStatus) -> bool:
-    """Return whether only removed, refused or not yet added nodes have answered. They know no leader."""
+    """Return whether only removed, refused or not yet added nodes responded. They know no leader."""
     reasons = [node.not_voting for node in status.nodes if node.reachable]
     return all("not a member" in each or "the others refuse it" in each for each in reasons)
 

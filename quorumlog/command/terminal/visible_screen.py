@@ -1,4 +1,4 @@
-"""VisibleScreen: makes control bytes in a screen of rich visible; rich itself passes them on."""
+"""VisibleScreen: escapes control characters in rich's output, which rich passes through."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ _HUNG_UP = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
 class WholeOutput(io.RawIOBase):
-    """The raw end of a text stream. `write` returns when all data is written."""
+    """A raw stream whose `write` blocks until all data is written."""
 
     def __init__(self, descriptor: int) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""Messages of the client library for users of the shell: options instead of Python arguments. No I/O."""
+"""Rewrites the client library's errors for the CLI: options replace Python arguments. No I/O."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""`quorumlog cluster top`: watcher.py asks the nodes; view.py selects what to show; screen.py renders it."""
+"""`quorumlog cluster top`: watcher.py polls the nodes; view.py selects what to show; screen.py renders it."""

@@ -1,8 +1,8 @@
 """View: the content of `quorumlog cluster top`. No I/O, no clock.
 
-`advance` takes the current view and a new look at the cluster, and returns the next view: rates over the last
-interval, and events since the last look. Looks are far more frequent than new rates, so the time without a
-leader is exact.
+`advance` takes the current view and a new sample of the cluster, and returns the next view: rates over the
+last interval, and events since the last sample. Samples are far more frequent than rate updates, so the time
+without a leader is exact.
 """
 
 from __future__ import annotations
@@ -30,10 +30,12 @@ class Look:
     nodes: tuple[NodeStatus, ...]  # ascending by id
     topics: tuple[Topic, ...] = ()
     topics_at_s: float = 0.0  # the time of the request for them
-    said_at_s: Mapping[str, float] = field(default_factory=dict)  # node id -> its last answer; default: at_s
+    said_at_s: Mapping[str, float] = field(
+        default_factory=dict
+    )  # node id -> its last response; default: at_s
 
     def said(self, node_id: str) -> float:
-        """Return the time of a node's last answer."""
+        """Return the time of a node's last response."""
         return self.said_at_s.get(node_id, self.at_s)
 
     @property
@@ -44,7 +46,7 @@ class Look:
 
     @property
     def status(self) -> ClusterStatus:
-        """The look as the status of a cluster."""
+        """The sample as the status of a cluster."""
         leader = self.leader
         term = leader.term if leader is not None else max((node.term for node in self.nodes), default=0)
         leader_id = leader.node_id if leader is not None else ""
@@ -53,7 +55,7 @@ class Look:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """A change between two looks."""
+    """A change between two samples."""
 
     time_ms: int
     severity: Severity
@@ -101,8 +103,8 @@ class View:
     node_rates: Mapping[str, float]
     topic_rates: Mapping[str, float]
     led_by: str  # the last leader
-    led_at_s: float  # the time of its last answer
-    lost_at_s: Mapping[str, float]  # node id -> its last answer, of nodes that do not answer
+    led_at_s: float  # the time of its last response
+    lost_at_s: Mapping[str, float]  # node id -> its last response, of nodes that do not answer
 
 
 def advance(view: View | None, look: Look, interval_s: float) -> View:
@@ -190,7 +192,7 @@ def _about_node(
 
 
 def _about_members(before: ClusterStatus, after: ClusterStatus) -> Iterator[tuple[Severity, str]]:
-    """Compare the members, if both looks have a leader: other nodes may be behind."""
+    """Compare the members, if both samples have a leader: other nodes may be behind."""
     if not before.leader_id or not after.leader_id:
         return
     old = {member.node_id: member for member in before.members}
@@ -223,7 +225,7 @@ def _about_leader(view: View, look: Look) -> Iterator[tuple[Severity, str]]:
 
 
 def _lost(view: View, look: Look) -> dict[str, float]:
-    """Return the last answers of nodes that do not answer now."""
+    """Return the last responses of nodes that do not answer now."""
     return {
         node.node_id: view.lost_at_s.get(node.node_id, view.look.said(node.node_id))
         for node in look.nodes
@@ -277,7 +279,7 @@ def _node_rates(before: Look, after: Look) -> dict[str, float]:
 
 
 def _topic_rates(before: Look, after: Look) -> dict[str, float]:
-    """Return appended records per second; empty if both looks have the same topics."""
+    """Return appended records per second; empty if both samples have the same topics."""
     elapsed_s = after.topics_at_s - before.topics_at_s
     if elapsed_s <= 0:
         return {}

@@ -1,7 +1,7 @@
-"""Watcher: asks each node of a cluster for its status all the time, in a task per node.
+"""Watcher: polls the status of every node, with one task per node.
 
-A node that hangs or ends delays nothing: `look()` returns the latest answers without waiting. For nodes that
-this machine cannot reach, it uses the answers of other nodes.
+A node that hangs or exits delays nothing, because `sample()` returns the latest responses without waiting.
+The status of a node that this machine cannot reach comes from the other nodes.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _FIRST_S = 1.5
 
 
 class Watcher:
-    """Used with `async with`, in one event loop."""
+    """Polls all nodes in the background for the duration of an `async with` block."""
 
     def __init__(self, link: Link, addresses: Iterable[str], survey_s: float) -> None:
         """`survey_s`: time between requests for topics, and for nodes that do not answer directly."""
@@ -67,7 +67,7 @@ class Watcher:
         await self._link.close()
 
     async def first(self) -> None:
-        """Wait for the first answers, for _FIRST_S at most."""
+        """Wait for the first responses, for _FIRST_S at most."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_FIRST_S):
                 await self._heard.wait()
@@ -75,11 +75,11 @@ class Watcher:
 
     @property
     def failures(self) -> dict[str, str]:
-        """Address -> why it does not answer."""
+        """The cause of the failure for each unreachable address."""
         return {address: said for address, said in self._answers.items() if isinstance(said, str)}
 
     def look(self) -> Look:
-        """Return the latest answers, without waiting."""
+        """Return the latest responses, without waiting."""
         now_s = time.monotonic()
         newest = self._newest = max(self._answering(), key=lambda answer: answer.term, default=self._newest)
         nodes = {name: self._indirect(node, now_s) for name, node in self._survey.items()}
@@ -150,7 +150,7 @@ class Watcher:
             await asyncio.sleep(self._survey_s if self._answering() else PULSE_S)
 
     def _in_order(self) -> list[str]:
-        """Return the addresses that answer, the leader first: it knows all nodes."""
+        """Return the reachable addresses. The leader comes first, because it knows all nodes."""
         answering = [at for at, answer in self._answers.items() if not isinstance(answer, str)]
         return sorted(answering, key=lambda at: self._said[self._node_at[at]].role != "leader")
 

@@ -1,4 +1,4 @@
-"""`quorumlog topic create | ls | describe | delete`; what changes a topic: see changes.py."""
+"""`quorumlog topic create | ls | describe | delete`; the other topic commands are in changes.py."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ async def list_topics(options: Options) -> int:
 
 
 async def _measured(client: AsyncClient, topics: Sequence[Topic]) -> list[Measures]:
-    """Return the sizes of the topics; of a topic that is deleted meanwhile, an empty tuple."""
+    """Return the partition sizes of each topic; an empty tuple if it has just been deleted."""
     from quorumlog.client.base.errors import UnknownTopic
 
     measures: list[Measures] = []

@@ -1,4 +1,4 @@
-# When hosts are emptied or updated, pods go one after the other.
+# When hosts are drained, only one pod is evicted at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

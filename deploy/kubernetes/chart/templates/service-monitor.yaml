@@ -1,5 +1,5 @@
 {{- if .Values.serviceMonitor.enabled }}
-# Prometheus asks every pod, ready or not.
+# Prometheus scrapes every pod, ready or not.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:

@@ -78,7 +78,7 @@ spec:
             - name: QUORUMLOG_CLUSTER
               value: {{ .Values.cluster | quote }}
             {{- if not .Values.settings.peers }}
-            # The first three pods found the cluster.
+            # The first three pods bootstrap the cluster.
             - name: QUORUMLOG_PEERS
               value: dns:{{ .Release.Name }}-headless:9651
             {{- end }}
@@ -115,7 +115,7 @@ spec:
             - name: QUORUMLOG_TLS__AUTHORITY
               value: /etc/quorumlog/node/ca.crt
             {{- end }}
-            # For the command in this container: kubectl exec quorumlog-0 -- quorumlog cluster status
+            # For the CLI in this container: kubectl exec quorumlog-0 -- quorumlog cluster status
             - name: QUORUMLOG_SERVERS
               value: localhost:9650
             {{- if .Values.tls.enabled }}
@@ -178,7 +178,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # A leader hands over while everything runs. Then the services have time to forget this pod.
+                # Transfer leadership first, then give the services time to drop this pod.
                 command:
                   - sh
                   - -c
@@ -225,7 +225,7 @@ spec:
               csi.cert-manager.io/key-usages: digital signature,server auth,client auth
               csi.cert-manager.io/key-algorithm: ECDSA
               csi.cert-manager.io/fs-group: "9650"
-        # For the command in this container. It names no role, and so may do everything.
+        # For the CLI in this container. It names no role, so it has full access.
         - name: operator-certificate
           csi:
             driver: csi.cert-manager.io

@@ -1,5 +1,5 @@
 # Made by tools/generate_kubernetes.py from chart/templates/service-monitor.yaml.
-# Prometheus asks every pod, ready or not.
+# Prometheus scrapes every pod, ready or not.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
