@@ -5,7 +5,7 @@
     python shop.py pack               # bills -> parcels: one for each customer in a step
     python shop.py report shop.db     # parcels -> a SQLite table of what each customer has bought
 
-Start each service as many times as you like, in any order. Processes of the same service share the work. If one is
+Start the services in any order and number. Processes of the same service share the work. If one is
 killed, another takes over what it had not finished.
 """
 
