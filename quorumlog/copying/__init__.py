@@ -1,7 +1,6 @@
 """Copies a topic from one running cluster to another, exactly once: `quorumlog copy`.
 
     copier.py   Copier: reads the source, and writes a transaction for each step
-    step.py     Step: the records of one transaction, and the positions after them; no I/O
     ledger.py   Ledger: the positions, in a topic of the target cluster
 
 A step's records and positions are one entry of the target's log, so a kill leaves both or neither. Each step

@@ -6,7 +6,7 @@ import pytest
 
 from quorumlog.command.group.offsets import parse_offsets
 from quorumlog.command.produce.csv_format import BadTable, CsvFormat
-from quorumlog.command.produce.line_ends import LineEnds
+from quorumlog.command.produce.line_parser import LineEnds
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.passwords import read_secret
 from quorumlog.command.shell.profiles import parse_profiles

@@ -232,8 +232,7 @@ async def _print(
 ) -> int:
     """Print records up to the first limit."""
     from quorumlog.command.consume.group_end import POLL_MS, GroupEnd, end_offsets
-    from quorumlog.command.consume.printer import reader_watched, show_of
-    from quorumlog.command.consume.selection import Selection
+    from quorumlog.command.consume.printer import Selection, reader_watched, show_of
 
     selection = Selection(options.key, options.value)
     if options.format != "json" and (options.as_json or (options.meta_only and "%" not in options.format)):

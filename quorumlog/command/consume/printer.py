@@ -1,20 +1,22 @@
-"""Prints batches of records to stdout: as values, JSON lines or by a template."""
+"""Filters batches of records and prints them to stdout: as values, JSON lines or by a template."""
 
 from __future__ import annotations
 
 import asyncio
 import base64
 import json
+import re
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from itertools import compress
 from textwrap import indent
 from typing import Any, TypeAlias
 
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.base.records import Record, RecordBatch
 from quorumlog.command.consume.record_format import RecordFormat
-from quorumlog.command.consume.selection import Selection
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.terminal.control_bytes import visible, visible_json
 from quorumlog.command.terminal.times import local, readable
@@ -25,7 +27,37 @@ Show: TypeAlias = Callable[[RecordBatch, int], int]  # prints up to N records, r
 _LOOK_S = 0.5
 
 
-def show_of(format_: str, *, meta_only: bool = False, selection: Selection = Selection()) -> Show:  # noqa: B008
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """Regular expressions for key and value; None: everything matches, also null."""
+
+    key: re.Pattern[bytes] | None = None
+    value: re.Pattern[bytes] | None = None
+
+    @property
+    def is_everything(self) -> bool:
+        """Whether every record matches."""
+        return self.key is None and self.value is None
+
+    def values(self, batch: RecordBatch) -> list[bytes | None]:
+        """Return the values of matching records."""
+        if self.is_everything:
+            return list(batch.values)
+        return list(compress(batch.values, map(self._matches(), batch.records())))
+
+    def records(self, batch: RecordBatch) -> list[Record]:
+        """Return the matching records."""
+        return list(batch.records() if self.is_everything else filter(self._matches(), batch.records()))
+
+    def _matches(self) -> Callable[[Record], bool]:
+        return lambda record: _contains(self.key, record.key) and _contains(self.value, record.value)
+
+
+def _contains(pattern: re.Pattern[bytes] | None, content: bytes | None) -> bool:
+    return pattern is None or (content is not None and pattern.search(content) is not None)
+
+
+def show_of(format_: str, *, meta_only: bool = False, selection: Selection = Selection()) -> Show:
     """Return the function that prints a batch as "text", "json", "pretty" or by a template.
 
     Raises UnknownOption.

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.command.produce.csv_format import CsvFormat
 from quorumlog.command.produce.input_format import InputFormat
 from quorumlog.command.produce.json_format import JsonFormat, KeyedJson
-from quorumlog.command.produce.line_ends import LineEnds
 from quorumlog.command.produce.lines import LineSplitter
 from quorumlog.command.shell.ignored_options import given, warn_ignored
 from quorumlog.command.shell.options import Options
@@ -20,6 +20,31 @@ from quorumlog.proto.text import TextStream
 
 # A byte of a value takes up to 6 bytes in JSON, and a header of one byte takes 33.
 _JSON_GROWTH = 34
+
+
+class LineEnds(TextStream):
+    """Accepts CR line ends in CSV and JSON. In other input a CR may be data, so it only warns."""
+
+    def __init__(self, *, is_structured: bool) -> None:
+        super().__init__()
+        self._is_structured = is_structured
+        self._first_end = b""
+        self._has_warned = False
+
+    def feed(self, chunk: bytes, *, final: bool = False) -> bytes:
+        """Add a chunk and return the text that is complete. Raises BadText."""
+        text = super().feed(chunk, final=final)
+        if self._is_structured:
+            if not self._first_end and (end := re.search(rb"[\r\n]", text)):
+                self._first_end = end[0]
+            return text.replace(b"\r", b"\n") if self._first_end == b"\r" else text
+        if not self._has_warned and b"\r" in text:
+            self._has_warned = True
+            complain(
+                "warning: the input has a CR without LF, which is kept inside its record; "
+                r"use -D '\r' if CR ends the lines, or --raw if it is data"
+            )
+        return text
 
 
 class LineParser:
