@@ -35,7 +35,7 @@ from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.storage.errors import KeyMissing, StorageError
 from quorumlog.storage.keyring import BadKeys, Keyring
 
-TELL_S: Final = 0.2
+REPORT_S: Final = 0.2
 _EXPECTED: Final = (
     QuorumlogError,
     BackupError,
@@ -56,7 +56,7 @@ def main() -> int:
     finally:
         # The CLI sends SIGTERM as soon as it has the outcome; that must not interrupt the exit handlers.
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    _tell(**outcome)
+    _emit(**outcome)
     return 1 if "error" in outcome else 0
 
 
@@ -177,20 +177,20 @@ class Progress:
     """Reports the number of bytes processed, at a limited rate."""
 
     def __init__(self) -> None:
-        self._told_s = time.monotonic()
+        self._reported_s = time.monotonic()
 
     def __call__(self, done: int, topic: str) -> None:
         now_s = time.monotonic()
-        if now_s - self._told_s >= TELL_S:
-            self._told_s = now_s
-            _tell(done=done, topic=topic)
+        if now_s - self._reported_s >= REPORT_S:
+            self._reported_s = now_s
+            _emit(done=done, topic=topic)
 
 
 def _warn(problem: str) -> None:
-    _tell(warning=problem)
+    _emit(warning=problem)
 
 
-def _tell(**fields: object) -> None:
+def _emit(**fields: object) -> None:
     try:
         print(json.dumps(fields), flush=True)
     except BrokenPipeError:  # the CLI was killed: exit as after SIGTERM, and flush nothing at exit

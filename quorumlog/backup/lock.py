@@ -50,7 +50,7 @@ class Lock:
             self._target.delete(f"{self._stem}.lock")
             self._target.delete(f"{self._stem}.time")
 
-    def rival(self, conflicts: Callable[[str, str], bool]) -> str:
+    def find_conflict(self, conflicts: Callable[[str, str], bool]) -> str:
         """Describe a live conflicting lock, or return "" if there is none. Deletes stale locks."""
         for name in self._target.names(LOCKS):
             match = _NAME.fullmatch(name)

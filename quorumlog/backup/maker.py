@@ -30,7 +30,7 @@ from quorumlog.storage.view import BatchRow
 FILE_BYTES: Final = 32 << 20  # each file is built in memory
 SMALL_BYTES: Final = 16 << 20  # a smaller last file is rewritten together with the new records
 ATTEMPTS: Final = 10  # if topics are compacted or trimmed while they are read
-NOTE_S: Final = 30.0  # between checkpoints, each of which lists all topics so far
+CHECKPOINT_S: Final = 30.0  # between checkpoints, each of which lists all topics so far
 WAIT_S: Final = 1.0  # the longest pause between checks of a prune's lock
 
 
@@ -105,7 +105,7 @@ class BackupMaker:
         while True:
             with Lock(self._target, "backup") as lock:
                 # The start is the id, so two backups must not share it.
-                rival = lock.rival(lambda kind, began: kind == "prune" or began == lock.began)
+                rival = lock.find_conflict(lambda kind, began: kind == "prune" or began == lock.began)
                 if not rival:
                     async with self._source.lease():
                         backup = await self._consistent(lock.began)
@@ -168,7 +168,7 @@ class BackupMaker:
         copied: dict[int, BackupTopic] = {}
         resumable = dict(known)
         now_s = asyncio.get_running_loop().time
-        noted_s = now_s()
+        checkpoint_s = now_s()
         try:
             for topic in sorted(state.topics, key=lambda each: each.topic_id not in self._urgent):
                 async with aclosing(self._topic(topic, state, known.get(topic.topic_id))) as steps:
@@ -176,20 +176,20 @@ class BackupMaker:
                         copied[topic.topic_id] = so_far
                         if topic.topic_id not in self._source.overtaken:  # else it has a gap
                             resumable[topic.topic_id] = so_far
-                        if now_s() - noted_s >= NOTE_S:
-                            self._note(backup, resumable)
-                            noted_s = now_s()
+                        if now_s() - checkpoint_s >= CHECKPOINT_S:
+                            self._checkpoint(backup, resumable)
+                            checkpoint_s = now_s()
             while self._writes:
                 await self._writes.popleft()[0]
         except BaseException:
             await asyncio.gather(*(write for write, _ in self._writes), return_exceptions=True)
             with suppress(BackupError, OSError):
-                self._note(backup, resumable)
+                self._checkpoint(backup, resumable)
             raise
         self._copied = copied
         return replace(backup, topics=tuple(copied[each.topic_id] for each in state.topics))
 
-    def _note(self, backup: Backup, topics: dict[int, BackupTopic]) -> None:
+    def _checkpoint(self, backup: Backup, topics: dict[int, BackupTopic]) -> None:
         """Save a checkpoint, from which the next backup can resume."""
         if topics and backup.is_agreed:
             self._target.write(_unfinished(backup), replace(backup, topics=tuple(topics.values())).to_json())
@@ -266,7 +266,7 @@ class BackupMaker:
         """Check the listed size of an earlier backup's file, and its checksum if a reread is due."""
         is_good = file.name in self._intact or self._sizes.get(file.name) == file.size
         if is_good and file.name in self._to_reread:
-            is_good = await asyncio.to_thread(self._is_there, file)
+            is_good = await asyncio.to_thread(self._is_stored, file)
         if not is_good:
             self._warn(f"{file.name} is missing or corrupt: copying its records again")
         return is_good
@@ -330,11 +330,11 @@ class BackupMaker:
         )
 
     def _write(self, file: BackupFile, content: bytearray) -> None:
-        if not self._is_there(file):
+        if not self._is_stored(file):
             self._target.write(file.name, content)
             self._intact.add(file.name)
 
-    def _is_there(self, file: BackupFile) -> bool:
+    def _is_stored(self, file: BackupFile) -> bool:
         """Return whether a file exists in the target and matches its checksum."""
         if file.name in self._intact or is_intact(file, self._target.pieces(file.name)):
             self._intact.add(file.name)

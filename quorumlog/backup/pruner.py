@@ -47,7 +47,7 @@ def prune(
     if dry_run:
         return _plan(target, keep_last, keep_within)
     with Lock(target, "prune") as lock:
-        if rival := lock.rival(lambda kind, began: True):
+        if rival := lock.find_conflict(lambda kind, began: True):
             advice = f"try again when it has finished, or {STALE_S / 60:g} minutes after it was killed"
             raise BackupError(f"{rival} has locked this location: {advice}")
         pruned = _plan(target, keep_last, keep_within)

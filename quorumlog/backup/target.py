@@ -133,14 +133,14 @@ class S3Target:
         config = Config(
             request_checksum_calculation="when_required", response_checksum_validation="when_required"
         )
-        with _told(where):
+        with _translated_errors(where):
             self._client: Any = boto3.client("s3", config=config)
 
     def names(self, folder: str) -> Sequence[str]:
         return sorted(self.sizes(folder))
 
     def sizes(self, folder: str) -> dict[str, int]:
-        with _told(self._where(folder)):
+        with _translated_errors(self._where(folder)):
             pages = self._client.get_paginator("list_objects_v2").paginate(
                 Bucket=self._bucket, Prefix=f"{self._prefix}{folder}/"
             )
@@ -148,7 +148,7 @@ class S3Target:
         return {each["Key"].removeprefix(self._prefix): each["Size"] for each in found}
 
     def pieces(self, name: str) -> Iterator[bytes]:
-        with _told(self._where(name)):
+        with _translated_errors(self._where(name)):
             found = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)
             with closing(found["Body"]) as body:
                 yield from body.iter_chunks(_PIECE_BYTES)
@@ -157,11 +157,11 @@ class S3Target:
         return b"".join(self.pieces(name))
 
     def write(self, name: str, content: bytes | bytearray) -> None:
-        with _told(self._where(name)):
+        with _translated_errors(self._where(name)):
             self._client.put_object(Bucket=self._bucket, Key=self._prefix + name, Body=content)
 
     def delete(self, name: str) -> None:
-        with _told(self._where(name)):
+        with _translated_errors(self._where(name)):
             self._client.delete_object(Bucket=self._bucket, Key=self._prefix + name)
 
     def _where(self, name: str) -> str:
@@ -169,7 +169,7 @@ class S3Target:
 
 
 @contextmanager
-def _told(where: str) -> Iterator[None]:
+def _translated_errors(where: str) -> Iterator[None]:
     """Turn boto3's errors into BackupError."""
     from boto3.exceptions import Boto3Error
     from botocore.exceptions import BotoCoreError, ClientError

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from quorumlog.client.admin.describe import ClusterStatus
     from quorumlog.client.aio import AsyncClient
 
-_LOOK_S = 0.5
+_POLL_S = 0.5
 _FILE_BYTES_MAX = 1 << 20  # more than a node reads
 
 
@@ -145,7 +145,7 @@ async def _await_rewrite(client: AsyncClient) -> None:
         progress = f"rewriting: {counted(left, 'topic')} left" if left else f"waiting for {absent}"
         if progress != shown:
             note(shown := progress)
-        await asyncio.sleep(_LOOK_S)
+        await asyncio.sleep(_POLL_S)
 
 
 key = Group("key", "Create and rotate the keys that encrypt records on disk.", new, list_keys, use)

@@ -21,14 +21,14 @@ from quorumlog.command.shell.help_page import examples
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import CommandTable, Entry, command
 from quorumlog.command.shell.usage_errors import explain
+from quorumlog.command.terminal.blocking_output import use_blocking_output
 from quorumlog.command.terminal.output import (
     complain,
-    in_words,
+    describe_os_error,
     print_error,
     print_structured,
     say,
 )
-from quorumlog.command.terminal.whole_output import write_wholly
 from quorumlog.proto.child import python_child
 
 OK = 0
@@ -106,7 +106,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command; return its exit code."""
     try:
         _open_standard_files()
-        write_wholly()
+        use_blocking_output()
         return _run(list(sys.argv[1:] if arguments is None else arguments))
     except KeyboardInterrupt:
         return INTERRUPTED
@@ -137,7 +137,7 @@ def _run(given: list[str]) -> int:
         code = _command(given)
         sys.stdout.flush()
     except BrokenPipeError:
-        return _reader_left()
+        return _handle_broken_pipe()
     except Exception as error:  # noqa: BLE001 - _failed() re-raises unexpected errors
         return _failed(error)
     return code
@@ -213,8 +213,8 @@ def _failed(error: Exception) -> int:
         complain(f"error: {missing}")
         return FAILED
     if isinstance(error, OSError) and not isinstance(error, TimeoutError):
-        complain(f"error: {in_words(error)}")
-        _leave_output()
+        complain(f"error: {describe_os_error(error)}")
+        _discard_broken_stdout()
         return FAILED
     if isinstance(error, UnicodeEncodeError) and _SURROGATES.search(error.object):
         complain(f"error: expected arguments in UTF-8, got {error.object[:80]!a}")
@@ -225,13 +225,13 @@ def _failed(error: Exception) -> int:
     return USAGE if isinstance(error, UnknownOption) else FAILED
 
 
-def _reader_left() -> int:
+def _handle_broken_pipe() -> int:
     """Succeed if the reader of a pipe has closed it, as in `quorumlog consume t | head`."""
-    _leave_output()
+    _discard_broken_stdout()
     return OK
 
 
-def _leave_output() -> None:
+def _discard_broken_stdout() -> None:
     """Discard the output if stdout is broken: otherwise the interpreter reports an error at exit."""
     try:
         sys.stdout.flush()

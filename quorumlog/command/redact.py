@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
 
 WAIT_S: Final = 10.0
-_LOOK_S: Final = 0.1
+_POLL_S: Final = 0.1
 _MOST: Final = 2**63 - 1
 
 
@@ -51,7 +51,7 @@ async def _redact(options: Options) -> int:
     async with client_of(options) as client:
         archived = (await client.describe_topic(options.topic)).archived
         await client.redact(options.topic, options.partition, options.offset)
-        late = await _late_nodes(client)
+        late = await _lagging_nodes(client)
     where = {"topic": options.topic, "partition": options.partition, "offset": options.offset}
     if not print_structured({**where, "not_heard": late}, options.output):
         if not late:
@@ -65,7 +65,7 @@ async def _redact(options: Options) -> int:
     return 1 if late else 0
 
 
-async def _late_nodes(client: AsyncClient) -> list[str]:
+async def _lagging_nodes(client: AsyncClient) -> list[str]:
     """Wait until all nodes have applied what is committed now; return those that have not."""
     ends_s = time.monotonic() + WAIT_S
     wanted = 0
@@ -75,4 +75,4 @@ async def _late_nodes(client: AsyncClient) -> list[str]:
         late = [node.node_id for node in nodes if not node.reachable or node.applied_index < wanted]
         if not late or time.monotonic() > ends_s:
             return late
-        await asyncio.sleep(_LOOK_S)
+        await asyncio.sleep(_POLL_S)

@@ -14,7 +14,7 @@ from quorumlog.local.process import NodeProcess
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 15.0
 _NAME = "local"
-_LOOK_AGAIN_S = 0.02
+_POLL_S = 0.02
 
 _HOSTS = ("127.0.0.1", "::1", "localhost")
 _CLIENT = "local"
@@ -102,7 +102,7 @@ class ProcessCluster:
             while not all(node.ready() for node in nodes):
                 for node in nodes:
                     node.check()
-                await asyncio.sleep(_LOOK_AGAIN_S)
+                await asyncio.sleep(_POLL_S)
 
     async def stop(self) -> None:
         """Stop all nodes together; kill those that do not stop in time."""

@@ -15,7 +15,7 @@ from quorumlog.local.cluster import ProcessCluster
 from quorumlog.local.process import NodeProcess
 
 SETTLED_S = 30.0  # an election takes less than a second if the machine is not busy
-_LOOK_AGAIN_S = 0.02
+_POLL_S = 0.02
 _ATTEMPT_MS = 1_000
 
 Statuses = dict[str, NodeStatus]
@@ -102,14 +102,14 @@ class ClusterObserver:
             if found is not None:
                 return found
             if time.monotonic() > deadline_s:
-                last = "; ".join(map(_in_words, seen.values())) or "no node responds"
+                last = "; ".join(map(_describe, seen.values())) or "no node responds"
                 raise TimeoutError(
                     f"timed out after {timeout_s:g} s waiting until {what}; last status: {last}"
                 )
-            await asyncio.sleep(_LOOK_AGAIN_S)
+            await asyncio.sleep(_POLL_S)
 
 
-def _in_words(status: NodeStatus) -> str:
+def _describe(status: NodeStatus) -> str:
     return (
         f"{status.node_id}: {status.role} of term {status.term}, leader {status.leader_id or 'unknown'}, "
         f"applied {status.applied_index}"

@@ -160,7 +160,7 @@ def test_a_lock_that_is_renewed_does_not_become_stale(target, monkeypatch):
         old = lock.Lock(target, "backup")
     with old:
         eventually(lambda: any(name.endswith(".time") for name in target.names("locks")), "it is renewed")
-        assert lock.Lock(target, "prune").rival(lambda kind, began: True)
+        assert lock.Lock(target, "prune").find_conflict(lambda kind, began: True)
     assert not target.names("locks")
 
 

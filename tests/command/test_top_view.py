@@ -1,4 +1,4 @@
-"""The content of `quorumlog cluster top`, from one look to the next."""
+"""The content of `quorumlog cluster top`, from one sample to the next."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from rich.console import Console
 
 from quorumlog.client.admin.describe import Member, NodeStatus, Partition, PeerStatus, Topic
 from quorumlog.command.top.screen import screen, time_of
-from quorumlog.command.top.view import EVENTS_KEPT, Look, View, advance, duration
+from quorumlog.command.top.view import EVENTS_KEPT, Sample, View, advance, duration
 
 INTERVAL_S = 1.0
 NAMES = ("n1", "n2", "n3")
@@ -50,17 +50,17 @@ def silent(name: str, why: str = "connection refused") -> NodeStatus:
     return replace(node(name), reachable=False, error=why, role="")
 
 
-def look(at_s: float, *nodes: NodeStatus, records: int | None = None) -> Look:
+def sample(at_s: float, *nodes: NodeStatus, records: int | None = None) -> Sample:
     topics = () if records is None else (Topic("orders", 1, 0, (Partition(0, 0, records),)),)
-    return Look(at_s, round(at_s * 1000), "test", "always", nodes, topics, at_s)
+    return Sample(at_s, round(at_s * 1000), "test", "always", nodes, topics, at_s)
 
 
-def led_by(leader: str, at_s: float, *, term: int = 1, index: int = 10, records: int | None = None) -> Look:
+def led_by(leader: str, at_s: float, *, term: int = 1, index: int = 10, records: int | None = None) -> Sample:
     nodes = [node(name, "leader" if name == leader else "follower", term=term, index=index) for name in NAMES]
-    return look(at_s, *nodes, records=records)
+    return sample(at_s, *nodes, records=records)
 
 
-def seen(*looks: Look) -> View:
+def seen(*looks: Sample) -> View:
     view: View | None = None
     for each in looks:
         view = advance(view, each, INTERVAL_S)
@@ -76,12 +76,12 @@ def test_a_failover_is_an_event_with_the_time_without_a_leader() -> None:
     view = seen(
         led_by("n1", 10.0),
         led_by("n1", 10.1),
-        look(10.2, silent("n1"), node("n2"), node("n3")),
-        look(10.22, silent("n1"), node("n2"), node("n3", "candidate", term=2)),
+        sample(10.2, silent("n1"), node("n2"), node("n3")),
+        sample(10.22, silent("n1"), node("n2"), node("n3", "candidate", term=2)),
     )
     assert (view.leader_id, view.without_leader_s) == ("", pytest.approx(0.12))
     view = advance(
-        view, look(10.26, silent("n1"), node("n2", term=2), node("n3", "leader", term=2)), INTERVAL_S
+        view, sample(10.26, silent("n1"), node("n2", term=2), node("n3", "leader", term=2)), INTERVAL_S
     )
     assert events(view) == [
         "n1 lost: connection refused",
@@ -94,14 +94,14 @@ def test_a_failover_is_an_event_with_the_time_without_a_leader() -> None:
 
 
 def test_a_leader_that_hangs_is_lost_from_its_last_answer() -> None:
-    hanging = replace(led_by("n1", 10.5), said_at_s={"n1": 10.1})
-    view = seen(hanging, look(10.6, silent("n1"), node("n2", "leader", term=2), node("n3")))
+    hanging = replace(led_by("n1", 10.5), responded_at_s={"n1": 10.1})
+    view = seen(hanging, sample(10.6, silent("n1"), node("n2", "leader", term=2), node("n3")))
     assert events(view)[-1] == "leader n1 -> n2 (term 2) after 500 ms without a leader"
 
 
 def test_the_leader_of_the_highest_term_counts() -> None:
     cut_off = node("n1", "leader", term=1)
-    assert seen(look(1, cut_off, node("n2", "leader", term=2), node("n3"))).leader_id == "n2"
+    assert seen(sample(1, cut_off, node("n2", "leader", term=2), node("n3"))).leader_id == "n2"
 
 
 def test_the_same_leader_in_another_term_is_an_event() -> None:
@@ -110,8 +110,8 @@ def test_the_same_leader_in_another_term_is_an_event() -> None:
 
 
 def test_a_cluster_without_a_leader_at_first() -> None:
-    nobody = look(1.0, *map(node, NAMES))
-    view = seen(nobody, look(2.0, *map(node, NAMES)))
+    nobody = sample(1.0, *map(node, NAMES))
+    view = seen(nobody, sample(2.0, *map(node, NAMES)))
     assert (view.without_leader_s, events(view)) == (None, [])
     assert events(advance(view, led_by("n2", 2.1), INTERVAL_S)) == ["leader n2 (term 1)"]
 
@@ -123,10 +123,10 @@ def test_changes_of_alarms_and_members_are_events() -> None:
     voter = (*MEMBERS, Member("n4", "n4:9651", False, ""))
     view = seen(
         led_by("n1", 1.0),
-        look(1.1, others[0], alarmed, others[1]),
-        look(1.2, replace(others[0], members=learner), node("n2"), others[1]),
-        look(1.3, replace(others[0], members=voter), node("n2"), others[1], node("n4")),
-        look(1.4, *others, node("n2")),
+        sample(1.1, others[0], alarmed, others[1]),
+        sample(1.2, replace(others[0], members=learner), node("n2"), others[1]),
+        sample(1.3, replace(others[0], members=voter), node("n2"), others[1], node("n4")),
+        sample(1.4, *others, node("n2")),
     )
     assert events(view) == [
         "n2 raised the alarm DISK_FULL",
@@ -151,7 +151,7 @@ def test_rates_change_once_per_interval() -> None:
 
 
 def test_a_restarted_node_has_no_rate() -> None:
-    restarted = look(
+    restarted = sample(
         2.0, node("n1", "leader", index=90), node("n2", index=90, uptime_ms=5), node("n3", index=90)
     )
     view = seen(led_by("n1", 1.0), restarted)
@@ -212,7 +212,7 @@ orders           1   12,100     12,000"""
 
 
 def test_the_screen_without_a_leader() -> None:
-    view = seen(led_by("n1", 1.0), look(1.25, silent("n1"), node("n2"), node("n3", "candidate", term=2)))
+    view = seen(led_by("n1", 1.0), sample(1.25, silent("n1"), node("n2"), node("n3", "candidate", term=2)))
     assert (
         shown(view)
         == f"""\

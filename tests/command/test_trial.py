@@ -8,7 +8,7 @@ import pytest
 
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.command.local.input import Input, choose_input
-from quorumlog.command.local.trial import Report
+from quorumlog.command.local.smoke import Report
 from quorumlog.command.produce.lines import SkippedLine
 
 

@@ -28,7 +28,7 @@ from quorumlog.command.terminal.output import (
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
     from quorumlog.command.bench.clients import Producers, Stop
-    from quorumlog.command.bench.load import Figures, Load, Meter
+    from quorumlog.command.bench.load import Load, Meter, Results
 
 _PREFIX = "quorumlog-bench-"
 _RECORDS = 100_000
@@ -228,7 +228,7 @@ async def _delete(client: AsyncClient, topic: str) -> None:
 
 async def _measure(
     client: AsyncClient, topic: str, load: Load, options: Options, stop: Stop
-) -> dict[str, Figures]:
+) -> dict[str, Results]:
     """Run the load. Return the results of producing and consuming, by row name."""
     import secrets
     from dataclasses import replace
@@ -262,7 +262,7 @@ async def _measure(
 
 async def _produce_and_read(
     client: AsyncClient, topic: str, producers: Producers, codec: str | None, run_id: bytes
-) -> dict[str, Figures]:
+) -> dict[str, Results]:
     import asyncio
 
     from quorumlog.command.bench.clients import TailReader
@@ -315,7 +315,7 @@ class _Progress:
 _TITLES = ("", "RECORDS", "RECORDS/S", "MB/S", "P50 ms", "P99 ms", "P99.9 ms", "MAX ms", "UNACKED")
 
 
-def _print(topic: str, load: Load, sides: dict[str, Figures], options: Options, *, interrupted: bool) -> None:
+def _print(topic: str, load: Load, sides: dict[str, Results], options: Options, *, interrupted: bool) -> None:
     result = {"topic": topic, "mode": options.mode, "load": load, "interrupted": interrupted}
     result |= {"compression": options.compression}
     if print_structured(
@@ -335,7 +335,7 @@ def _how_much(load: Load, options: Options) -> str:
     return f"{sizes}{codec}, {load.concurrency} x {counted(load.batch, 'record')} in flight"
 
 
-def _row(name: str, side: Figures) -> tuple[object, ...]:
+def _row(name: str, side: Results) -> tuple[object, ...]:
     latencies = (side.p50_ms, side.p99_ms, side.p99_9_ms, side.max_ms)
     return (
         name,

@@ -121,7 +121,7 @@ class Meter:
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class Results:
     """The result of one side. Latencies are None if nothing was measured."""
 
     records: int
@@ -135,7 +135,7 @@ class Figures:
     max_ms: float | None
 
 
-def figures(meter: Meter) -> Figures:
+def figures(meter: Meter) -> Results:
     """Return the results so far."""
     elapsed_s = max(meter.ended_s - meter.began_s, 0.0)
     latencies = meter.latencies
@@ -144,7 +144,7 @@ def figures(meter: Meter) -> Figures:
         found_s = latencies.percentile_s(percent)
         return None if found_s is None else round(found_s * 1000, 3)
 
-    return Figures(
+    return Results(
         records=meter.records,
         failed=meter.failed,
         elapsed_s=round(elapsed_s, 3),

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 _TITLES = ("NODE", "KIND", "PEER ADDRESS", "STATE", "LAG")
 _WIDE_TITLES = (*_TITLES, "CLIENT ADDRESS", "TERM", "APPLIED", "VERSION", "UPTIME", "DATA DIRECTORY")
 _ADD_TIMEOUT_S = 300.0  # enough to copy some GiB over a slow network
-_LOOK_AGAIN_S = 1.0
+_POLL_S = 1.0
 
 _node = click.argument(
     "node", cls=Argument, metavar="NODE", shell_complete=complete_nodes, about="the node_id"
@@ -90,7 +90,7 @@ async def _show_progress(client: AsyncClient, node_id: str) -> None:
         if line and line != shown:
             note(line)
             shown = line
-        await asyncio.sleep(_LOOK_AGAIN_S)
+        await asyncio.sleep(_POLL_S)
 
 
 def _progress(status: ClusterStatus, node_id: str) -> str:

@@ -232,7 +232,7 @@ async def _print(
 ) -> int:
     """Print records up to the first limit."""
     from quorumlog.command.consume.group_end import POLL_MS, GroupEnd, end_offsets
-    from quorumlog.command.consume.printer import Selection, reader_watched, show_of
+    from quorumlog.command.consume.printer import Selection, cancel_on_broken_pipe, show_of
 
     selection = Selection(options.key, options.value)
     if options.format != "json" and (options.as_json or (options.meta_only and "%" not in options.format)):
@@ -257,7 +257,7 @@ async def _print(
         getbatch = consumer.getbatch
         if group and end:
             getbatch = GroupEnd(client, consumer, group, await end_offsets(client, topics)).getbatch
-        async with consumer, reader_watched():
+        async with consumer, cancel_on_broken_pipe():
             while left:
                 batch = await getbatch(options.timeout_ms)
                 if batch is None:

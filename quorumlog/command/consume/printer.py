@@ -18,13 +18,13 @@ from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.base.records import Record, RecordBatch
 from quorumlog.command.consume.record_format import RecordFormat
 from quorumlog.command.shell.exact_json import dumps, loads
+from quorumlog.command.terminal.blocking_output import has_hung_up
 from quorumlog.command.terminal.control_bytes import visible, visible_json
 from quorumlog.command.terminal.times import local, readable
-from quorumlog.command.terminal.whole_output import has_hung_up
 
 Show: TypeAlias = Callable[[RecordBatch, int], int]  # prints up to N records, returns the count
 
-_LOOK_S = 0.5
+_POLL_S = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +160,7 @@ def _bytes(name: str, content: bytes | None) -> dict[str, str | None]:
 
 
 @asynccontextmanager
-async def reader_watched() -> AsyncIterator[None]:
+async def cancel_on_broken_pipe() -> AsyncIterator[None]:
     """Run the block, and raise BrokenPipeError in it when the reader of stdout is gone.
 
     A write would fail too, but a consumer that waits for records may not write for days.
@@ -173,7 +173,7 @@ async def reader_watched() -> AsyncIterator[None]:
         nonlocal has_left
         descriptor = sys.stdout.fileno()
         while not has_left:
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
             has_left = has_hung_up(descriptor)
         task.cancel()
 

@@ -28,7 +28,7 @@ LOCK = "lock"
 LOG = "supervisor.log"
 _OURS = re.compile(rf"n\d+(\.toml|\.log)?|{re.escape(FILE)}|\.{re.escape(FILE)}-\w+|{LOCK}|{re.escape(LOG)}")
 _STOP_TIMEOUT_S = 30.0
-_LOOK_AGAIN_S = 0.05
+_POLL_S = 0.05
 _NODES = 3
 
 
@@ -156,7 +156,7 @@ class DevCluster:
                     supervisor.terminate()
                     end = end_of_log(self.directory / LOG)
                     raise DevFailed(f"no leader within {START_TIMEOUT_S:g} s; {end}") from None
-            await asyncio.sleep(_LOOK_AGAIN_S)
+            await asyncio.sleep(_POLL_S)
 
     def _ended_node(self) -> str | None:
         """Return a node that has exited, if the supervisor has started the nodes."""
@@ -193,5 +193,5 @@ def _eventually(condition: Callable[[], bool], timeout_s: float) -> bool:
     while not condition():
         if time.monotonic() > deadline_s:
             return False
-        time.sleep(_LOOK_AGAIN_S)
+        time.sleep(_POLL_S)
     return True

@@ -21,7 +21,7 @@ from quorumlog.local.cluster import ProcessCluster
 from quorumlog.local.process import NodeProcess
 
 _IN_USE = 3
-_LOOK_S = 0.2
+_POLL_S = 0.2
 _PAUSE_S = 1.0  # before the second restart of a node; it doubles each time
 _PAUSE_S_MAX = 60.0
 _LASTED_S = 60.0  # a node that ran this long restarts at once
@@ -46,9 +46,9 @@ class Supervisor:
             self._save()
             while not stopping.is_set():
                 for node in self._nodes:
-                    self._look_at(node, time.monotonic())
+                    self._check_node(node, time.monotonic())
                 try:
-                    async with asyncio.timeout(_LOOK_S):
+                    async with asyncio.timeout(_POLL_S):
                         await stopping.wait()
                 except TimeoutError:
                     continue
@@ -56,7 +56,7 @@ class Supervisor:
         self._state = replace(self._state, supervisor=0)
         self._save()
 
-    def _look_at(self, node: NodeProcess, now: float) -> None:
+    def _check_node(self, node: NodeProcess, now: float) -> None:
         if node.is_running:
             return
         if node.node_id not in self._ended:

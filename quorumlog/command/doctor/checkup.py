@@ -420,7 +420,7 @@ def _fsync(node: NodeStatus) -> Check:
     return Check("fsync", node.node_id, "ok", found)
 
 
-def has_little_room(node: NodeStatus) -> bool:
+def is_disk_low(node: NodeStatus) -> bool:
     """Return whether a node's disk is nearly full."""
     part = node.disk_free_bytes / (node.disk_total_bytes or 1)
     return node.disk_total_bytes > 0 and (node.disk_free_bytes < DISK_BYTES_FAILED or part < DISK_PART_MIN)
@@ -433,7 +433,7 @@ def _disk(node: NodeStatus, largest: Sequence[tuple[str, int]]) -> Check:
         return Check("disk", node.node_id, "unknown", "the node cannot determine its disk usage")
     found = f"{sized(node.disk_free_bytes)} of {sized(node.disk_total_bytes)} free"
     found = f"{found}; the log uses {sized(node.log_bytes)}"
-    if not has_little_room(node):
+    if not is_disk_low(node):
         return Check("disk", node.node_id, "ok", found)
     advice = "free up space, or retain less: quorumlog topic alter, topic trim, log.retention_bytes"
     if largest:

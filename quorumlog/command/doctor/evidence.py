@@ -16,7 +16,7 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.grpc.link import GrpcLink
-from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, has_little_room
+from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, is_disk_low
 from quorumlog.command.shell.node_http import METRICS_BYTES, get
 from quorumlog.proto import service_pb2
 
@@ -48,7 +48,7 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         answers = await asyncio.gather(*(asyncio.to_thread(_ready, node, tls) for node in served))
     finally:
         await link.close()
-    is_scarce = any(map(has_little_room, nodes))
+    is_scarce = any(map(is_disk_low, nodes))
     return Evidence(
         time_ms=time.time_ns() // 1_000_000,
         version=metadata.version("quorumlog"),

@@ -32,7 +32,7 @@ def rule_file(runbooks: str = "", faster: int = 1) -> str:
     durations are divided by `faster`, for testing the alerts.
     """
     recordings: list[Value] = [
-        {"record": each.record, "expr": _hastened(each.expr, faster)} for each in RECORDINGS
+        {"record": each.record, "expr": _scale_windows(each.expr, faster)} for each in RECORDINGS
     ]
     groups: dict[str, list[Value]] = {
         "quorumlog.recorded": recordings,
@@ -50,7 +50,7 @@ def anchor_of(alert: Alert) -> str:
 
 def _rules(alerts: Iterable[Alert], runbooks: str, faster: int) -> Iterable[Mapping[str, Value]]:
     for alert in alerts:
-        rule: dict[str, Value] = {"alert": alert.name, "expr": _hastened(alert.expr, faster)}
+        rule: dict[str, Value] = {"alert": alert.name, "expr": _scale_windows(alert.expr, faster)}
         if alert.wait:
             rule["for"] = _shorter(alert.wait, faster)
         rule["labels"] = {"severity": alert.severity}
@@ -63,7 +63,7 @@ def _rules(alerts: Iterable[Alert], runbooks: str, faster: int) -> Iterable[Mapp
         yield rule
 
 
-def _hastened(expr: str, faster: int) -> str:
+def _scale_windows(expr: str, faster: int) -> str:
     """Return an expression with shorter windows."""
     return _WINDOW.sub(lambda window: _shorter(window[0], faster), expr)
 

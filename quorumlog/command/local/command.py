@@ -1,4 +1,4 @@
-"""`quorumlog local`: a cluster on this machine, tested with real input. See trial.py."""
+"""`quorumlog local`: a cluster on this machine, tested with real input. See smoke.py."""
 
 from __future__ import annotations
 
@@ -54,14 +54,14 @@ def local(options: Options) -> int:
     them. Then the cluster keeps running until Ctrl-C.
     """
     from quorumlog.client.base.errors import UnknownOption
-    from quorumlog.command.local.trial import Trial
+    from quorumlog.command.local.smoke import SmokeTest
     from quorumlog.local.addresses import KAFKA_PORT
 
     if options.once and options.nodes == 1:
         raise UnknownOption("--once kills the leader: it needs at least 3 nodes")
 
     kafka_port = options.kafka_port or (KAFKA_PORT if options.kafka else None)
-    trial = Trial(
+    smoke_test = SmokeTest(
         options.directory,
         options.input,
         options.nodes,
@@ -69,4 +69,4 @@ def local(options: Options) -> int:
         tls=options.tls,
         kafka_port=kafka_port,
     )
-    return run(trial.run)
+    return run(smoke_test.run)

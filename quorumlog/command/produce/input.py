@@ -12,7 +12,7 @@ import threading
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
-from quorumlog.command.terminal.whole_output import wait_until_ready
+from quorumlog.command.terminal.blocking_output import wait_until_ready
 
 _CHUNK_BYTES = 256 * 1024
 _CHUNKS_AHEAD = 8  # read ahead of the producer

@@ -66,7 +66,7 @@ class LineProducer:
         # since a cancellation would lose the delivery: _send() waits for queue capacity before it sends.
         self._deliveries: asyncio.Queue[tuple[Delivery | BatchDelivery, int] | None] = asyncio.Queue()
         self._taken = asyncio.Event()  # set when a delivery leaves the queue
-        self._in_hand = 0  # records of the current delivery
+        self._awaited_count = 0  # records of the current delivery
         self._start_s: float | None = None  # None: not started
         self._progress: Progress | None = None
         self._position = 0  # bytes read
@@ -118,7 +118,7 @@ class LineProducer:
         await asyncio.wait((acknowledging,), timeout=_INTERRUPTED_FLUSH_S)
         if not acknowledging.done():
             left = [self._deliveries.get_nowait() for _ in range(self._deliveries.qsize())]
-            self.failed += self._in_hand + sum(item[0].count for item in left if item is not None)
+            self.failed += self._awaited_count + sum(item[0].count for item in left if item is not None)
 
     async def _send_input(self, producer: AsyncProducer, splitter: LineSplitter) -> None:
         values, count = self._options.values, self._options.count or 1
@@ -172,7 +172,7 @@ class LineProducer:
         splitter.skipped.clear()
         if self._lines.plain:
             options = self._options
-            await self._room()
+            await self._wait_for_capacity()
             batches: list[BatchDelivery] = []
             try:
                 await producer.submit_many(
@@ -208,7 +208,7 @@ class LineProducer:
             try:
                 if (record := self._lines.parse(line)) is None:
                     continue
-                await self._room()
+                await self._wait_for_capacity()
                 delivery = await producer.submit(self._options.topic, *record)
             except (ValueError, RecordTooLarge, UnknownPartition) as error:
                 if isinstance(error, UnknownPartition) and self._options.partition is not None:
@@ -219,7 +219,7 @@ class LineProducer:
         if lost:
             raise BadTable(f"line {lost} is too long, so the rows after it cannot be read")
 
-    async def _room(self) -> None:
+    async def _wait_for_capacity(self) -> None:
         while self._deliveries.qsize() >= _ACKS_AHEAD:
             self._taken.clear()
             await self._taken.wait()
@@ -227,7 +227,7 @@ class LineProducer:
     async def _take_acknowledgements(self) -> None:
         while (item := await self._deliveries.get()) is not None:
             delivery, position = item
-            self._in_hand = delivery.count
+            self._awaited_count = delivery.count
             self._taken.set()
             try:
                 metadata = await delivery

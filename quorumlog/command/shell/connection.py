@@ -65,12 +65,12 @@ def profile_of(options: Options) -> tuple[str, Profile | None]:
 
     profiles = load_profiles()
     if not name and profiles.in_use and profiles.in_use not in profiles.by_name:
-        raise _in_use_is_gone(profiles.in_use)
+        raise _missing_profile_error(profiles.in_use)
     name = name or profiles.in_use
     return name, profiles.get(name) if name else None
 
 
-def _in_use_is_gone(name: str) -> UnknownOption:
+def _missing_profile_error(name: str) -> UnknownOption:
     from quorumlog.client.base.errors import UnknownOption
 
     return UnknownOption(
@@ -88,7 +88,7 @@ def servers_of(options: Options) -> str:
 def tls_of(options: Options) -> Tls | None:
     """Return the files for TLS; None: connect without it. Raises UnknownOption if one is missing."""
     settings = settings_of(options)
-    way = _way_in(settings)
+    way = _auth_method(settings)
     if way != "user":
         warn_ignored("without --user", "password_file")
     if way != "cert":
@@ -115,7 +115,7 @@ def tls_of(options: Options) -> Tls | None:
     return Tls(*files)
 
 
-def _way_in(settings: dict[str, Setting | None]) -> str:
+def _auth_method(settings: dict[str, Setting | None]) -> str:
     """Return the option that identifies the client: --user overrides a profile's certificate, and so on."""
     ways = {"cert": settings["cert"], "user": settings["user"], "token": _secret_source("token", settings)}
     given = sorted((each.rank, way, each.source) for way, each in ways.items() if each is not None)

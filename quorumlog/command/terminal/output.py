@@ -151,7 +151,7 @@ def print_error(error: QuorumlogError) -> None:
         note(f"hint: {hint}")
 
 
-def in_words(error: OSError) -> str:
+def describe_os_error(error: OSError) -> str:
     """Return the message of an operating system's error, without its number."""
     named = f"{error.filename}: " if error.filename is not None else ""
     return f"{named}{error.strerror}" if error.strerror else str(error) or type(error).__name__

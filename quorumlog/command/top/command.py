@@ -71,7 +71,7 @@ async def top(options: Options) -> int:
     link = GrpcLink("quorumlog-cli", tls_of(options))
     async with Watcher(link, addresses, min(options.interval, 1.0)) as watcher:
         await watcher.first()
-        if not watcher.look().nodes:
+        if not watcher.sample().nodes:
             attempts = [Attempt(address, why) for address, why in watcher.failures.items()]
             raise ConnectionFailed("no node responded", attempts=attempts)
         if options.output in ("text", "wide") and sys.stdout.isatty():
@@ -97,7 +97,7 @@ async def _on_a_screen(watcher: Watcher, options: Options) -> None:
         view: View | None = None
         shown, measured = -1, 0
         while not quitting.is_set() and measured <= (options.iterations or measured):
-            before, view = view, advance(view, watcher.look(), options.interval)
+            before, view = view, advance(view, watcher.sample(), options.interval)
             measured += before is not None and view.measured_from is not before.measured_from
             if view.revision != shown or not view.leader_id:
                 live.update(VisibleScreen(screen(view, console.size.height, _KEYS)), refresh=True)
@@ -119,17 +119,17 @@ async def _in_blocks(watcher: Watcher, options: Options) -> None:
 
     from quorumlog.command.top.view import advance
 
-    view = advance(None, watcher.look(), options.interval)
+    view = advance(None, watcher.sample(), options.interval)
     printed, since_ms = 0, 0
     while True:
         _print(view, since_ms, options)
-        printed, since_ms = printed + 1, view.look.time_ms
+        printed, since_ms = printed + 1, view.sample.time_ms
         if printed == options.iterations:
             return
         begun = view.measured_from
         while view.measured_from is begun:
             await asyncio.sleep(_TICK_S)
-            view = advance(view, watcher.look(), options.interval)
+            view = advance(view, watcher.sample(), options.interval)
 
 
 def _print(view: View, since_ms: int, options: Options) -> None:
@@ -137,8 +137,8 @@ def _print(view: View, since_ms: int, options: Options) -> None:
     from quorumlog.command.terminal.output import print_structured
 
     shown = {
-        "time_ms": view.look.time_ms,
-        "cluster": view.look.cluster,
+        "time_ms": view.sample.time_ms,
+        "cluster": view.sample.cluster,
         "leader_id": view.leader_id,
         "term": view.term,
         "nodes": view.nodes,

@@ -40,16 +40,16 @@ def screen(view: View, height: int | None = None, keys: str = "") -> RenderableT
 
 
 def _headline(view: View) -> Text:
-    answering = sum(node.reachable for node in view.look.nodes)
-    text = Text.assemble((f"{view.look.cluster or '?'} ", "bold"), f"{time_of(view.look.time_ms)[:8]}  ")
+    answering = sum(node.reachable for node in view.sample.nodes)
+    text = Text.assemble((f"{view.sample.cluster or '?'} ", "bold"), f"{time_of(view.sample.time_ms)[:8]}  ")
     if view.leader_id:
         text.append(f"leader {view.leader_id}", "bold green")
     elif view.without_leader_s is not None:
         text.append(f"NO LEADER for {duration(view.without_leader_s)}", "bold red")
     else:
         text.append("NO LEADER", "bold red")
-    text.append(f"  term {view.term}  sync {view.look.sync_policy}  ")
-    everyone = len(view.look.nodes)
+    text.append(f"  term {view.term}  sync {view.sample.sync_policy}  ")
+    everyone = len(view.sample.nodes)
     text.append(f"{answering} of {everyone} nodes reachable", "" if answering == everyone else "red")
     return text
 

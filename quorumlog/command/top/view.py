@@ -20,7 +20,7 @@ Severity: TypeAlias = Literal["good", "bad", "note"]
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class Sample:
     """The state of the cluster at `at_s`, of a monotonic clock."""
 
     at_s: float
@@ -30,13 +30,13 @@ class Look:
     nodes: tuple[NodeStatus, ...]  # ascending by id
     topics: tuple[Topic, ...] = ()
     topics_at_s: float = 0.0  # the time of the request for them
-    said_at_s: Mapping[str, float] = field(
+    responded_at_s: Mapping[str, float] = field(
         default_factory=dict
     )  # node id -> its last response; default: at_s
 
-    def said(self, node_id: str) -> float:
+    def responded_at(self, node_id: str) -> float:
         """Return the time of a node's last response."""
-        return self.said_at_s.get(node_id, self.at_s)
+        return self.responded_at_s.get(node_id, self.at_s)
 
     @property
     def leader(self) -> NodeStatus | None:
@@ -91,7 +91,7 @@ class TopicRow:
 class View:
     """The content of the screen. `revision` grows with each change except that of the time."""
 
-    look: Look
+    sample: Sample
     leader_id: str  # empty: no leader
     term: int
     without_leader_s: float | None  # None: there is a leader, or there was none yet
@@ -99,7 +99,7 @@ class View:
     topics: tuple[TopicRow, ...]  # the fastest growing first
     events: tuple[Event, ...]  # the oldest first
     revision: int
-    measured_from: Look  # the start of the next rates
+    measured_from: Sample  # the start of the next rates
     node_rates: Mapping[str, float]
     topic_rates: Mapping[str, float]
     led_by: str  # the last leader
@@ -107,70 +107,72 @@ class View:
     lost_at_s: Mapping[str, float]  # node id -> its last response, of nodes that do not answer
 
 
-def advance(view: View | None, look: Look, interval_s: float) -> View:
+def advance(view: View | None, sample: Sample, interval_s: float) -> View:
     """Return the next view; rates change every `interval_s`."""
     if view is None:
-        return _first(look)
-    events = tuple(_events(view, look))
-    is_due = look.at_s - view.measured_from.at_s >= interval_s
-    leader_id = look.status.leader_id
+        return _first(sample)
+    events = tuple(_events(view, sample))
+    is_due = sample.at_s - view.measured_from.at_s >= interval_s
+    leader_id = sample.status.leader_id
     changed = bool(events) or is_due or leader_id != view.leader_id
     node_rates, topic_rates = view.node_rates, view.topic_rates
     if is_due:
-        node_rates = _node_rates(view.measured_from, look)
-        topic_rates = {**view.topic_rates, **_topic_rates(view.measured_from, look)}
+        node_rates = _node_rates(view.measured_from, sample)
+        topic_rates = {**view.topic_rates, **_topic_rates(view.measured_from, sample)}
     leads = bool(leader_id)
-    topics_are_old = look.topics is view.look.topics and not is_due  # there may be thousands, to be sorted
+    topics_are_old = (
+        sample.topics is view.sample.topics and not is_due
+    )  # there may be thousands, to be sorted
     return View(
-        look=look,
+        sample=sample,
         leader_id=leader_id,
-        term=look.status.term,
-        without_leader_s=None if leads or not view.led_by else look.at_s - view.led_at_s,
-        nodes=_node_rows(look, node_rates),
-        topics=view.topics if topics_are_old else _topic_rows(look, topic_rates),
+        term=sample.status.term,
+        without_leader_s=None if leads or not view.led_by else sample.at_s - view.led_at_s,
+        nodes=_node_rows(sample, node_rates),
+        topics=view.topics if topics_are_old else _topic_rows(sample, topic_rates),
         events=(*view.events, *events)[-EVENTS_KEPT:],
         revision=view.revision + changed,
-        measured_from=look if is_due else view.measured_from,
+        measured_from=sample if is_due else view.measured_from,
         node_rates=node_rates,
         topic_rates=topic_rates,
         led_by=leader_id or view.led_by,
-        led_at_s=look.said(leader_id) if leads else view.led_at_s,
-        lost_at_s=_lost(view, look),
+        led_at_s=sample.responded_at(leader_id) if leads else view.led_at_s,
+        lost_at_s=_lost(view, sample),
     )
 
 
-def _first(look: Look) -> View:
-    status = look.status
+def _first(sample: Sample) -> View:
+    status = sample.status
     return View(
-        look=look,
+        sample=sample,
         leader_id=status.leader_id,
         term=status.term,
         without_leader_s=None,
-        nodes=_node_rows(look, {}),
-        topics=_topic_rows(look, {}),
+        nodes=_node_rows(sample, {}),
+        topics=_topic_rows(sample, {}),
         events=(),
         revision=0,
-        measured_from=look,
+        measured_from=sample,
         node_rates={},
         topic_rates={},
         led_by=status.leader_id,
-        led_at_s=look.said(status.leader_id),
-        lost_at_s={node.node_id: look.at_s for node in look.nodes if not node.reachable},
+        led_at_s=sample.responded_at(status.leader_id),
+        lost_at_s={node.node_id: sample.at_s for node in sample.nodes if not node.reachable},
     )
 
 
 # Events
 
 
-def _events(view: View, look: Look) -> Iterator[Event]:
-    before = {node.node_id: node for node in view.look.nodes}
-    for node in look.nodes:
-        for severity, text in _about_node(view, before.get(node.node_id), node, look.at_s):
-            yield Event(look.time_ms, severity, text)
-    for severity, text in _about_members(view.look.status, look.status):
-        yield Event(look.time_ms, severity, text)
-    for severity, text in _about_leader(view, look):
-        yield Event(look.time_ms, severity, text)
+def _events(view: View, sample: Sample) -> Iterator[Event]:
+    before = {node.node_id: node for node in view.sample.nodes}
+    for node in sample.nodes:
+        for severity, text in _about_node(view, before.get(node.node_id), node, sample.at_s):
+            yield Event(sample.time_ms, severity, text)
+    for severity, text in _about_members(view.sample.status, sample.status):
+        yield Event(sample.time_ms, severity, text)
+    for severity, text in _about_leader(view, sample):
+        yield Event(sample.time_ms, severity, text)
 
 
 def _about_node(
@@ -206,13 +208,13 @@ def _about_members(before: ClusterStatus, after: ClusterStatus) -> Iterator[tupl
             yield "good", f"{name} caught up and is now a voter"
 
 
-def _about_leader(view: View, look: Look) -> Iterator[tuple[Severity, str]]:
-    leader = look.leader
+def _about_leader(view: View, sample: Sample) -> Iterator[tuple[Severity, str]]:
+    leader = sample.leader
     if leader is None:
         if view.leader_id:
             yield "bad", f"no leader: {view.leader_id} is no longer the leader"
         return
-    gap = duration(look.at_s - view.led_at_s)
+    gap = duration(sample.at_s - view.led_at_s)
     if not view.led_by:
         yield "good", f"leader {leader.node_id} (term {leader.term})"
     elif leader.node_id != view.led_by:
@@ -224,11 +226,11 @@ def _about_leader(view: View, look: Look) -> Iterator[tuple[Severity, str]]:
         yield "good", f"leader {leader.node_id} again (term {leader.term}) after {gap} without a leader"
 
 
-def _lost(view: View, look: Look) -> dict[str, float]:
+def _lost(view: View, sample: Sample) -> dict[str, float]:
     """Return the last responses of nodes that do not answer now."""
     return {
-        node.node_id: view.lost_at_s.get(node.node_id, view.look.said(node.node_id))
-        for node in look.nodes
+        node.node_id: view.lost_at_s.get(node.node_id, view.sample.responded_at(node.node_id))
+        for node in sample.nodes
         if not node.reachable
     }
 
@@ -236,9 +238,9 @@ def _lost(view: View, look: Look) -> dict[str, float]:
 # Rows
 
 
-def _node_rows(look: Look, rates: Mapping[str, float]) -> tuple[NodeRow, ...]:
-    status = look.status
-    return tuple(_node_row(status, node, rates.get(node.node_id)) for node in look.nodes)
+def _node_rows(sample: Sample, rates: Mapping[str, float]) -> tuple[NodeRow, ...]:
+    status = sample.status
+    return tuple(_node_row(status, node, rates.get(node.node_id)) for node in sample.nodes)
 
 
 def _node_row(status: ClusterStatus, node: NodeStatus, rate: float | None) -> NodeRow:
@@ -259,15 +261,15 @@ def _node_row(status: ClusterStatus, node: NodeStatus, rate: float | None) -> No
     )
 
 
-def _topic_rows(look: Look, rates: Mapping[str, float]) -> tuple[TopicRow, ...]:
+def _topic_rows(sample: Sample, rates: Mapping[str, float]) -> tuple[TopicRow, ...]:
     rows = [
         TopicRow(topic.name, len(topic.partitions), topic.records, rates.get(topic.name))
-        for topic in look.topics
+        for topic in sample.topics
     ]
     return tuple(sorted(rows, key=lambda row: (-(row.records_per_s or 0), row.name)))
 
 
-def _node_rates(before: Look, after: Look) -> dict[str, float]:
+def _node_rates(before: Sample, after: Sample) -> dict[str, float]:
     """Return applied entries per second, without nodes that have restarted."""
     old = {node.node_id: node for node in before.nodes if node.reachable}
     elapsed_s = after.at_s - before.at_s
@@ -278,7 +280,7 @@ def _node_rates(before: Look, after: Look) -> dict[str, float]:
     }
 
 
-def _topic_rates(before: Look, after: Look) -> dict[str, float]:
+def _topic_rates(before: Sample, after: Sample) -> dict[str, float]:
     """Return appended records per second; empty if both samples have the same topics."""
     elapsed_s = after.topics_at_s - before.topics_at_s
     if elapsed_s <= 0:

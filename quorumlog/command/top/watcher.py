@@ -18,7 +18,7 @@ from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.endpoints import MAX_ENDPOINTS, Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.producer.core import POLICY_NAMES
-from quorumlog.command.top.view import Look
+from quorumlog.command.top.view import Sample
 from quorumlog.proto import service_pb2
 
 PULSE_S = 0.05  # between two requests to a node; a failover is measured to twice this time
@@ -42,8 +42,8 @@ class Watcher:
             str, service_pb2.StatusResponse | str
         ] = {}  # by address; a string: the cause of a failure
         self._node_at: dict[str, str] = {}  # address -> node id, after its first answer
-        self._said: dict[str, NodeStatus] = {}  # node id -> its last status, from the node itself
-        self._said_at_s: dict[str, float] = {}  # node id -> the time of that request
+        self._statuses: dict[str, NodeStatus] = {}  # node id -> its last status, from the node itself
+        self._responded_at_s: dict[str, float] = {}  # node id -> the time of that request
         self._newest: service_pb2.StatusResponse | None = None  # the answer with the highest term
         self._survey: dict[str, NodeStatus] = {}  # node id -> its last status, from another node
         self._survey_at_s = float("-inf")
@@ -78,7 +78,7 @@ class Watcher:
         """The cause of the failure for each unreachable address."""
         return {address: said for address, said in self._answers.items() if isinstance(said, str)}
 
-    def look(self) -> Look:
+    def sample(self) -> Sample:
         """Return the latest responses, without waiting."""
         now_s = time.monotonic()
         newest = self._newest = max(self._answering(), key=lambda answer: answer.term, default=self._newest)
@@ -86,10 +86,10 @@ class Watcher:
         for address, name in self._node_at.items():
             answer = self._answers.get(address, "")
             if not isinstance(answer, str):
-                nodes[name] = self._said[name]
+                nodes[name] = self._statuses[name]
             elif name in self._survey:  # otherwise it was removed from the cluster
-                nodes[name] = replace(_silent(self._said[name]), error=answer)
-        return Look(
+                nodes[name] = replace(_silent(self._statuses[name]), error=answer)
+        return Sample(
             now_s,
             time.time_ns() // 1_000_000,
             newest.cluster if newest is not None else "",
@@ -97,7 +97,7 @@ class Watcher:
             tuple(nodes[name] for name in sorted(nodes)),
             self._topics,
             self._topics_at_s,
-            dict(self._said_at_s),
+            dict(self._responded_at_s),
         )
 
     def _indirect(self, node: NodeStatus, now_s: float) -> NodeStatus:
@@ -132,8 +132,8 @@ class Watcher:
         self._answers[address] = answer
         for node in answer.nodes:
             self._node_at[address] = node.node_id
-            self._said[node.node_id] = node_status(node)
-            self._said_at_s[node.node_id] = asked_s
+            self._statuses[node.node_id] = node_status(node)
+            self._responded_at_s[node.node_id] = asked_s
 
     # All nodes, through one
 
@@ -152,7 +152,7 @@ class Watcher:
     def _in_order(self) -> list[str]:
         """Return the reachable addresses. The leader comes first, because it knows all nodes."""
         answering = [at for at, answer in self._answers.items() if not isinstance(answer, str)]
-        return sorted(answering, key=lambda at: self._said[self._node_at[at]].role != "leader")
+        return sorted(answering, key=lambda at: self._statuses[self._node_at[at]].role != "leader")
 
     async def _ask_about_all(self, address: str) -> None:
         target = Target(address)

@@ -3,7 +3,7 @@
     start the nodes -> wait for a leader -> send every line through a follower -> read it back from another
     follower -> compare -> suggest commands -> serve until Ctrl-C
 
-With `once`, the trial kills the leader halfway, with records in flight, and the rest goes through the next
+With `once`, the test kills the leader halfway, with records in flight, and the rest goes through the next
 leader. Then it stops all nodes, and the last line of output is a JSON object.
 """
 
@@ -34,7 +34,7 @@ from quorumlog.local.cluster import START_TIMEOUT_S, ProcessCluster
 from quorumlog.local.observer import ClusterObserver
 from quorumlog.local.process import NodeProcess
 
-_LOOK_AGAIN_S = 0.05
+_POLL_S = 0.05
 _TOPICS_MAX = 10_000  # runs in one directory
 
 
@@ -68,7 +68,7 @@ class Report:
         return complete and self.identical and self.in_order
 
 
-class Trial:
+class SmokeTest:
     """Starts a local cluster, produces a file to it, and verifies what a consumer reads back."""
 
     def __init__(
@@ -97,13 +97,13 @@ class Trial:
         with _signals(stopping):
             async with self._nodes:
                 self._print_nodes()
-                trial = asyncio.create_task(self._try())
+                smoke_test = asyncio.create_task(self._try())
                 stopped = asyncio.create_task(stopping.wait())
-                await asyncio.wait((trial, stopped), return_when=asyncio.FIRST_COMPLETED)
-                if not trial.done():
-                    await _cancelled(trial)
+                await asyncio.wait((smoke_test, stopped), return_when=asyncio.FIRST_COMPLETED)
+                if not smoke_test.done():
+                    await _cancelled(smoke_test)
                     return 130
-                await trial  # raises its error
+                await smoke_test  # raises its error
                 if not self._once:
                     self._print_suggestions()
                     await self._serve(stopping)
@@ -112,7 +112,7 @@ class Trial:
             print(json.dumps(asdict(self._report)), flush=True)
         return 0 if self._report.good else 1
 
-    # The trial.
+    # The test.
 
     async def _try(self) -> None:
         report = self._report
@@ -217,7 +217,7 @@ class Trial:
             ends = await client.end_offsets(report.topic)
             if ends[0] > report.last_offset or time.monotonic() > deadline_s:
                 return {(report.topic, 0): ends[0]}
-            await asyncio.sleep(_LOOK_AGAIN_S)
+            await asyncio.sleep(_POLL_S)
 
     async def _serve(self, stopping: asyncio.Event) -> None:
         """Serve until `stopping` is set. Report nodes that exit unexpectedly."""

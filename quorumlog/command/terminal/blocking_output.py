@@ -1,4 +1,4 @@
-"""WholeOutput: writes all data to a descriptor, or raises an error.
+"""BlockingOutput: writes all data to a descriptor, or raises an error.
 
 Another process may share the open file and set O_NONBLOCK on it, and PYTHONUNBUFFERED removes Python's own
 buffer. Then a write takes only the bytes that fit, and the rest would be lost silently.
@@ -16,7 +16,7 @@ _NAMES = {1: "stdout", 2: "stderr"}
 _HUNG_UP = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
-class WholeOutput(io.RawIOBase):
+class BlockingOutput(io.RawIOBase):
     """A raw stream whose `write` blocks until all data is written."""
 
     def __init__(self, descriptor: int) -> None:
@@ -60,7 +60,7 @@ def has_hung_up(descriptor: int) -> bool:
     return any(event & _HUNG_UP for _, event in poll.poll(0))
 
 
-def write_wholly() -> None:
+def use_blocking_output() -> None:
     """Make stdout and stderr write all data or fail. Streams that a program has replaced stay as they are."""
     is_own_stdout, is_own_stderr = sys.stdout is sys.__stdout__, sys.stderr is sys.__stderr__
     if is_own_stdout:
@@ -71,7 +71,7 @@ def write_wholly() -> None:
 
 def _whole(stream: TextIO, *, line_buffering: bool) -> TextIO:
     stream.flush()
-    writer = io.BufferedWriter(WholeOutput(stream.fileno()))
+    writer = io.BufferedWriter(BlockingOutput(stream.fileno()))
     return io.TextIOWrapper(
         writer, encoding=stream.encoding, errors=stream.errors, line_buffering=line_buffering
     )
