@@ -56,8 +56,10 @@ async def test_a_queue_shows_its_pause_and_settings_but_not_its_delay_topic(node
 
 
 @pytest.mark.integration
-async def test_errors_name_the_option_of_the_running_command(cli):
-    await cli("topic create mails")
+async def test_errors_name_the_option_of_the_running_command(node, cli):
+    async with AsyncClient(node.address) as client:
+        await client.create_topic("mails")
+        await client.commit_offsets("mailer", {("mails", 0): 0})
     assert "error: --max-in-flight: " in await cli("group set mailer --max-in-flight -1")
     assert "error: --requests: " in await cli("quota set app --requests -1")
 
