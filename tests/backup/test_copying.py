@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import quorumlog
-from quorumlog.copying import copier, step
+from quorumlog.copying import copier
 from quorumlog.copying.copier import Copier, CopyPlan
 from quorumlog.copying.ledger import CopyRefused
 from quorumlog.embedded.log import AsyncEmbeddedLog as Log
@@ -20,7 +20,7 @@ from quorumlog.proto import service_pb2
 @pytest.fixture
 async def source(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Log]:
     """Has the topic "t" with two partitions. A step takes about three small records."""
-    monkeypatch.setattr(step, "STEP_BYTES", 60)
+    monkeypatch.setattr(copier, "STEP_BYTES", 60)
     async with quorumlog.open_async(tmp_path / "source") as log:
         await log.create_topic("t", 2, retention="7d")
         yield log

@@ -54,7 +54,7 @@ def test_all_expressions_have_data_and_a_dead_node_is_told(
         dead = cluster.followers()[0]
         cluster[dead].kill()
         told = monitoring.wait_for("QuorumlogNodeDown", "firing", instance=dead)
-        assert told["annotations"]["summary"] == f"{dead} does not answer"
+        assert told["annotations"]["summary"] == f"{dead} is down"
         assert told["annotations"]["runbook"] == "docs/runbooks.md#quorumlognodedown"
         monitoring.wait_for("QuorumlogNoSpareNode", "firing")
         cluster.start(dead)
