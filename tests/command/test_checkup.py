@@ -317,12 +317,12 @@ def test_each_problem_is_found_with_advice(
     [
         ("the name does not resolve", "DNS"),
         ("connection refused", "check that the node is running"),
-        ("TLS handshake failed: it speaks plain text", "omit --ca"),
-        ("TLS handshake failed: its certificate is not of the authority given", "set --ca"),
-        ("connection closed by the other side", "add --ca, --cert and --cert-key"),
+        ("TLS handshake failed: the server uses plaintext", "omit --ca"),
+        ("TLS handshake failed: the server's certificate is not signed by the given CA", "set --ca"),
+        ("connection closed by peer", "add --ca, --cert and --cert-key"),
         ("not a gRPC server (it speaks HTTP/1)", "client port"),
-        ("not a quorumlog node, or of another version: it does not know the request", "versions"),
-        ("no answer in time", "hangs"),
+        ("unknown method: not a quorumlog node, or an incompatible version", "versions"),
+        ("request timed out", "hangs"),
     ],
 )
 def test_a_server_that_does_not_answer_fails_its_check(cause: str, advice: str) -> None:

@@ -414,7 +414,7 @@ async def test_members_and_leadership(cluster: FakeCluster) -> None:
     assert "delete its data directory before you add it again" in removed.err
     again = await run(cluster, "cluster", "remove", "n4", "--yes")
     assert again.code == 1
-    assert "hint: see the members: quorumlog cluster members" in again.err
+    assert "hint: list the members with `quorumlog cluster members`" in again.err
     assert (await run(cluster, "cluster", "transfer", "n3")).out == "n3 is the leader\n"
     assert (await run(cluster, "cluster", "transfer")).out == "n2 is the leader\n"
 
@@ -440,7 +440,7 @@ async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) ->
     assert (
         waiting.err.count("n4: learner; the leader cannot reach it at n4:9651: check that it is running") == 1
     )
-    assert "hint: n4 becomes a full member as soon as it runs and has caught up" in waiting.err
+    assert "hint: n4 becomes a voter once it is running and has caught up" in waiting.err
 
 
 @pytest.mark.integration

@@ -171,8 +171,8 @@ async def test_health_reports_an_unknown_service() -> None:
     ("causes", "expected"),
     [
         (["connection refused"], "nothing is listening there"),
-        (["connection closed by the other side"], "add --ca, --cert and --cert-key"),
-        (["connection refused", "the name does not resolve"], "check that the nodes run"),
+        (["connection closed by peer"], "add --ca, --cert and --cert-key"),
+        (["connection refused", "the name does not resolve"], "check the addresses"),
     ],
 )
 def test_a_single_cause_determines_the_hint(causes: list[str], expected: str) -> None:

@@ -207,7 +207,7 @@ async def test_what_the_client_page_says_of_health_holds(servers: str) -> None:
     async with AsyncClient(servers) as client:
         leader = (await client.status()).leader_id
         assert await client.check_health("leader", node=leader)
-        with pytest.raises(UnknownOption, match="knows no 'nonsense'"):
+        with pytest.raises(UnknownOption, match="unknown service 'nonsense'"):
             await client.check_health("nonsense")
         compared = await client.compare_replicas()
         assert compared.equal

@@ -14,20 +14,23 @@ _ADVICE = (
     ),
     ("no route", "check the network between this machine and the node"),
     ("unreachable", "check the network between this machine and the node"),
-    ("speaks plain text", "the node does not use TLS: omit --ca, --cert and --cert-key"),
-    ("not of the authority", "set --ca to the CA that signed the node's certificate"),
+    ("uses plaintext", "the node does not use TLS: omit --ca, --cert and --cert-key"),
+    ("not signed by the given CA", "set --ca to the CA that signed the node's certificate"),
     ("TLS handshake", "check --ca, --cert and --cert-key, and that the certificate names this address"),
     (
-        "closed by the other side",
+        "closed by peer",
         "check that this is the client port; if the node uses TLS, it closes plain connections: add --ca, "
         "--cert and --cert-key; with a password or token, use its login port",
     ),
     ("this is the peer port", "use the client port: the peer port is only for nodes"),
     ("not a gRPC server", "another service listens there, perhaps the node's HTTP port: use the client port"),
-    ("another version", "another service listens there, or the versions of client and node do not match"),
-    ("says nothing", "another service listens there, or the node's process is paused"),
-    ("too long", "the machine is down, or a firewall drops packets"),
-    ("no answer in time", "the node's process hangs or is paused, or a firewall drops packets"),
+    (
+        "incompatible version",
+        "another service listens there, or the versions of client and node do not match",
+    ),
+    ("no response to the handshake", "another service listens there, or the node's process is paused"),
+    ("connection timed out", "the machine is down, or a firewall drops packets"),
+    ("request timed out", "the node's process hangs or is paused, or a firewall drops packets"),
 )
 
 
