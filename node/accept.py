@@ -26,10 +26,10 @@ from quorumlog.storage.log import Log
 FAILED = 1
 NOTE_NAME = "accepted"
 RISK = """\
-{path} counts as the directory of {node} from its next start on. The risk: if the node ran on anything
-newer than this copy, it has forgotten its acknowledgements and votes since then. Peers that know better
-refuse it; while they are away, acknowledged records can be lost. And if the original runs as well, two
-nodes vote under one name: delete it."""
+{node} will use {path} as its data directory from its next start.
+If the node has run on data newer than this copy, it has lost the acknowledgements and votes made since then.
+Peers that detect this reject the node, but while they are down, acknowledged records can be lost.
+Delete the original directory: if both run, two nodes vote under one name."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -44,7 +44,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(f"quorumlog: {error}", file=sys.stderr)
         return FAILED
     if directory is None:
-        print(f"{options.directory} is not a copy: there is nothing to accept")
+        print(f"{options.directory} is not a copy; nothing to accept")
     else:
         print(RISK.format(path=options.directory, node=directory.identity.node))
     return 0

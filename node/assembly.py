@@ -104,7 +104,7 @@ def make_consensus(
     """
     hard_state = directory.open_hard_state(log, refuse_copies=fatal is None)
     if fatal is None and (unnoticed := why_copies_go_unnoticed(directory.path)):
-        logger.warning("an old copy of %s would not be noticed: %s", directory.path, unnoticed)
+        logger.warning("cannot detect if %s is replaced by an old copy: %s", directory.path, unnoticed)
     raft_config = RaftConfig(
         node_id=config.node_id,
         members={node_id: str(address) for node_id, address in config.members.items()},
@@ -152,7 +152,7 @@ def _open_log(config: Config, directory: NodeDirectory) -> Log:
     log = Log.open(directory.group, identity, directory.files, options, create=create)
     if all(directory.files.is_open_to_others(path) for path in (directory.path, directory.group)):
         advice = f"chmod -R go= {directory.path}"
-        logger.warning("%s: other users of this machine may read the log: %s", directory.path, advice)
+        logger.warning("%s is readable by other users of this machine; run: %s", directory.path, advice)
     return log
 
 

@@ -179,9 +179,9 @@ class Node:
         try:
             leader_id = await consensus.transfer_leadership(None, _HAND_OVER_S)
         except (NotLeader, TransferFailed) as error:
-            logger.info("stopping without a successor: %s", error)
+            logger.info("leadership transfer failed; shutting down anyway: %s", error)
         else:
-            logger.info("%s leads now", leader_id)
+            logger.info("transferred leadership to %s", leader_id)
 
 
 async def stop_requested(signals: tuple[int, ...]) -> None:

@@ -40,7 +40,7 @@ class ServiceManager:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifying:
                 notifying.sendto("\n".join(states).encode(), address)
         except OSError as error:
-            logger.warning("systemd is not told %s: %s", states[0], error)
+            logger.warning("failed to notify systemd of %s: %s", states[0], error)
 
     async def keep_alive(self) -> None:
         """Tell it again and again that the event loop runs."""

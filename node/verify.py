@@ -95,7 +95,7 @@ class _Nothing:
     archive = no_archive()
 
     def open_view(self, base: int) -> SealedView:
-        raise AssertionError("a replay reads no view")
+        raise AssertionError("a replay does not read offset indexes")
 
 
 class Verifier:
@@ -118,10 +118,12 @@ class Verifier:
         cluster_id = hashlib.blake2b(report.cluster.encode(), digest_size=CLUSTER_ID_BYTES).digest()
         group = self._path / "group-0"
         if not (group / LOCK_NAME).exists():
-            raise Unusable(f"{group}: there is no log")
+            raise Unusable(f"{group}: no log found")
         lock = self._files.lock(group / LOCK_NAME)
         if lock is None:
-            raise Unusable(f"{group}: a node has it open; without a directory the cluster is asked")
+            raise Unusable(
+                f"{group}: in use by a running node; omit the directory to verify the running cluster"
+            )
         try:
             self._check(
                 group,
@@ -146,7 +148,7 @@ class Verifier:
             self.report.damage(damage)
             return
         if manifest.is_installing:
-            raise Unusable(f"{group}: the log is being replaced: start the node, which finishes it")
+            raise Unusable(f"{group}: a snapshot installation is unfinished; start the node to complete it")
         bases = sorted(base for base in listing.logs if base >= manifest.first_base)
         if not bases or bases[0] != manifest.first_base:
             name = file_name(manifest.first_base, "log")
@@ -155,7 +157,7 @@ class Verifier:
         self.report.first_index, self.report.segments = bases[0], len(bases)
         self.report.bytes = sum(listing.logs[base] for base in bases)
         self.report.notes.extend(
-            f"{name}: unfinished, removed by the next start" for name in listing.leftovers
+            f"{name}: incomplete; the next start removes it" for name in listing.leftovers
         )
         headers = {base: self._header(base, identity) for base in bases}
         whole = set()
@@ -190,7 +192,9 @@ class Verifier:
             saved = load(self._files, group / "term", identity.directory_id, is_new=is_new)
             self.report.term = saved.term if saved is not None else 0
             if saved is not None and saved.forgotten:
-                raise DamagedHardState("the directory has forgotten what it once confirmed to its peers")
+                raise DamagedHardState(
+                    "the directory has lost entries or votes that it confirmed to its peers"
+                )
         except DamagedHardState as error:
             self.report.damage(Damaged("term", 0, None, str(error)))
 
@@ -210,7 +214,7 @@ class Verifier:
         own, following = headers[base], headers[after]
         if following is not None and following.previous_base != base:
             missing = following.previous_base
-            reason = f"the file is missing: segment {after} says that it follows it"
+            reason = f"the file is missing: segment {after} refers to it as its predecessor"
             self.report.damage(Damaged(file_name(missing, "log"), 0, missing, reason))
             return None
         if own is None:
@@ -230,9 +234,9 @@ class Verifier:
             return False
         index = file_name(base, "index")
         if base not in listing.indexes:
-            self.report.notes.append(f"{index}: missing; made again when it is needed")
+            self.report.notes.append(f"{index}: missing; it is rebuilt on demand")
         elif not self._passes(check_index(self._source(base, "index"), check), keep=False):
-            self.report.notes.append(f"{index}: not that of its log; made again when it is needed")
+            self.report.notes.append(f"{index}: does not match its segment; it is rebuilt on demand")
         return True
 
     def _check_last(self, base: int, header: SegmentHeader | None) -> None:
@@ -243,9 +247,9 @@ class Verifier:
         size = source.file.size()
         slots = ReadSlots(source.read(0, SEGMENT_HEADER_BYTES), base)
         if slots.bad_count == 2:
-            self.report.damage(Damaged(source.name, 1024, None, "both synced slots are bad"))
+            self.report.damage(Damaged(source.name, 1024, None, "both sync slots are corrupt"))
         if slots.is_followed:
-            reason = "the segment after it is missing: its slots say that there is one"
+            reason = "the next segment is missing, although this segment's sync slots refer to it"
             self.report.damage(Damaged(source.name, 1024, None, reason))
         found = scan(source.file, source.name, header, size, fence=slots.position)
         for damage in found.damage:
@@ -253,7 +257,9 @@ class Verifier:
         self.report.last_index = base + len(found.slots) - 1
         torn = 0 if found.damage else count_nonzero_tail(source.file, found.end, size)
         if torn:
-            self.report.notes.append(f"{source.name}: {torn} torn bytes at the end, cut by the next start")
+            self.report.notes.append(
+                f"{source.name}: {torn} torn bytes at the end; the next start truncates them"
+            )
 
     def _passes(self, steps: Steps, *, keep: bool = True) -> bool:
         try:
@@ -292,7 +298,7 @@ class _Replay:
                 else:
                     self._machine = None
         except UnknownEntry as error:
-            self._report.notes.append(f"views and states are not compared any further: {error}")
+            self._report.notes.append(f"stopped comparing offset indexes and snapshots: {error}")
 
     def archived(self) -> set[int]:
         """Return the archive files that the log names in its end; none if it cannot be replayed so far."""
@@ -391,7 +397,10 @@ def text_of(report: Report) -> str:
     lines = [
         f"{report.directory}: node {report.node} of cluster {report.cluster}, term {report.term}",
         f"entries {report.first_index} to {report.last_index}, {report.segments} segments, {report.bytes} B",
-        f"compared with a replay: {report.views_replayed} views, {report.states_replayed} states",
+        (
+            f"compared with a replay: {report.views_replayed} offset indexes, "
+            f"{report.states_replayed} snapshots"
+        ),
     ]
     if report.archive_files:
         lines.append(f"{report.archive_files} archive files")
@@ -399,7 +408,7 @@ def text_of(report: Report) -> str:
     for finding in report.findings:
         entry = "" if finding.entry is None else f", entry {finding.entry}"
         lines.append(f"DAMAGED: {finding.file}, position {finding.position}{entry}: {finding.reason}")
-    lines.append(f"{len(report.findings)} damaged places" if report.findings else "nothing is damaged")
+    lines.append(f"{len(report.findings)} corrupt locations" if report.findings else "no corruption found")
     return "\n".join(lines)
 
 
@@ -408,7 +417,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="quorumlog verify", description=(__doc__ or "").split("\n", 1)[1], allow_abbrev=False
     )
-    parser.add_argument("directory", type=Path, help="the data directory of a node that does not run")
+    parser.add_argument("directory", type=Path, help="the data directory of a stopped node")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     options = parser.parse_args(arguments)
     try:

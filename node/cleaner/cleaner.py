@@ -120,7 +120,9 @@ class _Term:
         is_paused = facts.why_no_rewrites or facts.is_backing_up
         blockers += self._lag.problems(0 if is_paused else plan.due_bytes, began_s)
         if plan.drop is not None and not self._consensus.may_start_at(plan.drop.base):
-            blockers.append("segments wait until a majority has synced, and this node has all archive files")
+            blockers.append(
+                "segments cannot be deleted until a majority has synced and this node has all archive files"
+            )
             plan.drop = None
         await self._carry_out(plan, facts)
         # A failure is over when its topic has nothing left to do.
@@ -137,7 +139,7 @@ class _Term:
         for topic_id in plan.settles:
             operations.append(entry_pb2.Operation(settle_archive=entry_pb2.SettleArchive(topic_id=topic_id)))
         if plan.drop is not None:
-            logger.info("retention: the log is to start at entry %d", plan.drop.base)
+            logger.info("advancing the log start index to %d", plan.drop.base)
             move = entry_pb2.MoveLogStart(
                 raft_index=plan.drop.base,
                 topics=_starts(plan.drop.starts),
@@ -174,7 +176,7 @@ class _Term:
         if not self._config.clean_bytes_per_s:
             return "log.clean_mb_per_s is 0"
         if self._log.first_index > max(1, self._machine.log_start) or self._log.archive.lacks_any:
-            return "the leader still waits for files from its peers"
+            return "the leader is waiting for files from its peers"
         return ""
 
     def _is_outdated(self, facts: Facts) -> bool:
@@ -203,7 +205,7 @@ class _Term:
             failures = await self._rewriter.rewrite(plan.rewrites, plan.keep_free_bytes)
         except Exception as error:
             if not isinstance(error, RaftError | StorageError | OSError):
-                logger.exception("cleaner: a rewrite has failed")
+                logger.exception("cleaner: rewrite failed")
             failures = dict.fromkeys(self._busy, str(error))
         now_s = self._loop.time()
         self._note(plan.rewrites, failures, now_s + max(REST_PAUSES * PAUSE_S, now_s - began_s))
@@ -238,7 +240,7 @@ class _Term:
             if self._alarm:
                 self._consensus.set_alarm(self._alarm, "")
             if alarm:
-                self._consensus.set_alarm(alarm, "the cleaner makes no progress")
+                self._consensus.set_alarm(alarm, "the cleaner is not making progress")
             self._alarm = alarm
 
 

@@ -53,11 +53,11 @@ def _converse(process: subprocess.Popen[str], orders: Sequence[CondenseOrder]) -
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
-    printed, problem = "", "the process has read no order"
+    printed, problem = "", "the rewrite process exited before reading its input"
     with suppress(BrokenPipeError), process:  # it has ended before its time
         process.stdin.write("".join(order.to_json() + "\n" for order in orders) + "\n")
         process.stdin.flush()  # and stays open: the process ends with this one
         printed, problem = process.stdout.read(), process.stderr.read().strip()[-500:]
     outcomes = [outcome_from_json(line) for line in printed.split("\n")[:-1]]
-    failure = CondensingFailed(problem or f"the process has ended with code {process.returncode}")
+    failure = CondensingFailed(problem or f"the rewrite process exited with code {process.returncode}")
     return outcomes + [failure] * (len(orders) - len(outcomes))

@@ -85,7 +85,7 @@ def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[
     if facts.purges and not (
         result.rewrites or result.drop or result.rolls or result.blockers or facts.resting
     ):
-        result.blockers.append("redacted or deleted records wait for a segment to be sealed or dropped")
+        result.blockers.append("redacted or deleted records remain until their segment is sealed or deleted")
 
 
 def _after(facts: Facts, result: Plan) -> Facts:
@@ -411,7 +411,9 @@ def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
         if name := _pinning(facts, group[-1]):
             if is_purged:
                 advice = "run `quorumlog cluster upgrade`"
-                result.blockers.append(f"topic {name}: its undo holds redacted or deleted records: {advice}")
+                result.blockers.append(
+                    f"topic {name}: its undo files still contain redacted or deleted records: {advice}"
+                )
             break
         segments += group
     return _fitting(facts, segments, result)
@@ -441,7 +443,7 @@ def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequenc
         if size > room:
             if not count:
                 result.blockers.append(
-                    f"the disk has no room to move {size:,} bytes out of the oldest segment"
+                    f"not enough disk space to move {size:,} bytes out of the oldest segment"
                 )
             break
         room -= size

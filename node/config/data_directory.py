@@ -60,9 +60,10 @@ _TEXTS: Final = {
 
 # Advice for a copy.
 WHEN_COPIED: Final = (
-    "an old copy lacks the node's latest acknowledgements and votes: remove the node from the "
-    "cluster, empty its data directory and add it again. If the directory was moved here on purpose, after "
-    "the node had stopped, and the original is gone: quorumlog accept-directory PATH --because WHY"
+    "an old copy lacks the node's latest acknowledgements and votes: remove the node from "
+    "the cluster, empty its data directory and add it again. If you moved the directory "
+    "after stopping the node, and the original no longer exists, run: quorumlog "
+    "accept-directory PATH --because WHY"
 )
 
 
@@ -108,13 +109,13 @@ class Identity:
             raise DirectoryRefused(f"{file}: format: expected at most {FORMAT}, got {first[1]}")
         match = _TEXTS[int(first[1])].fullmatch(text) if first is not None else None
         if match is None:
-            raise DirectoryDamaged(f"{file}: not the identity of a node: {text[:80]!r}")
+            raise DirectoryDamaged(f"{file}: not a valid node identity file: {text[:80]!r}")
         node, cluster, directory, *more = match.groups()
         if not more:
             return cls(node, cluster, bytes.fromhex(directory), UNSAID)
         found = cls(node, cluster, bytes.fromhex(directory), more[0])
         if found.encode() != content:
-            raise DirectoryDamaged(f"{file}: its sum is not that of its text")
+            raise DirectoryDamaged(f"{file}: checksum mismatch")
         return found
 
 
@@ -171,7 +172,9 @@ class NodeDirectory:
         state = make(self.files, self.group / "term", self._expected_id, is_new=is_new)
         if said == NEW and (log.last_index or state.term):
             file = self.path / _NAME
-            raise DirectoryDamaged(f"{file}: says that the directory is new, and it is not: an old copy")
+            raise DirectoryDamaged(
+                f"{file}: marks the directory as new, but it has data; the file is an old copy"
+            )
         records = self.group / recorder.NAME
         self.copied = state.copied or log.recovery.copied or recorder.why_copied(self.files, records)
         if self.copied and refuse_copies:
@@ -201,7 +204,7 @@ class NodeDirectory:
         self._save(draw(DIRECTORY_ID_BYTES), ADOPTED)
         self._name_files(log)
         ids = before.hex(), self.directory_id.hex()
-        logger.warning("%s is a copy of directory %s: it is directory %s from now on", self.path, *ids)
+        logger.warning("%s is a copy of directory %s; assigned the new directory id %s", self.path, *ids)
 
     def _name_files(self, log: Log) -> None:
         log.adopt(self.directory_id)
@@ -234,7 +237,7 @@ def open_directory(
     for field, ours, theirs in (("node", node_id, found.node), ("cluster", cluster, found.cluster)):
         if ours != theirs:
             raise DirectoryRefused(
-                f"{path / _NAME}: {field}: this is {ours}, the directory belongs to {theirs}"
+                f"{path / _NAME}: {field}: configured as {ours}, but the directory belongs to {theirs}"
             )
     return NodeDirectory(path, found, files)
 
@@ -247,7 +250,7 @@ def why_copies_go_unnoticed(path: str | os.PathLike[str]) -> str:
         return f"the directory cannot be opened: {error}"
     try:
         if file_system_of(descriptor) is None:
-            return "its file system is not known to keep inodes and birth times over a remount"
+            return "its file system may not preserve inode numbers and creation times across a remount"
     finally:
         os.close(descriptor)
     return ""

@@ -60,7 +60,7 @@ class Grant:
         return self.topics is None if self.producers is None else self.producers.fullmatch(name) is not None
 
 
-EVERYTHING: Final = Grant(frozenset(ROLES), source="there are no grants, and its certificate has no roles")
+EVERYTHING: Final = Grant(frozenset(ROLES), source="no grants are defined, and its certificate has no roles")
 
 
 class Entry(NamedTuple):
@@ -189,7 +189,7 @@ def _parsed(entry: object, where: str) -> Entry:
         raise BadTable(f"expected a table, got {entry!r}")
     for key in entry:
         if key not in _KEYS:
-            raise BadTable(f"unknown key {key!r}; there are {', '.join(_KEYS)}")
+            raise BadTable(f"unknown key {key!r}; valid keys are {', '.join(_KEYS)}")
     clients, roles = _texts(entry, "clients"), _texts(entry, "roles")
     for role in roles:
         if role not in ROLES:
@@ -204,7 +204,7 @@ def _parsed(entry: object, where: str) -> Entry:
 def _texts(entry: Mapping[str, object], key: str) -> list[str]:
     value = entry.get(key)
     if not isinstance(value, list) or not value or not all(isinstance(item, str) and item for item in value):
-        raise BadTable(f"{key}: expected a list of texts, got {value!r}")
+        raise BadTable(f"{key}: expected a list of strings, got {value!r}")
     return value
 
 

@@ -55,14 +55,14 @@ class KeyCommand:
         try:
             output = await asyncio.wait_for(asyncio.shield(reading), COMMAND_S_MAX)
         except TimeoutError:
-            raise BadKeys(f"the command did not end within {COMMAND_S_MAX:.0f} s") from None
+            raise BadKeys(f"the command timed out after {COMMAND_S_MAX:.0f} s") from None
         finally:
             if not reading.done():
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)  # with its children, which hold the pipe
                 await asyncio.wait([reading])
         if process.returncode:
-            raise BadKeys(f"the command ended with code {process.returncode}")
+            raise BadKeys(f"the command exited with code {process.returncode}")
         return _parse(output)
 
     def _start(self) -> subprocess.Popen[bytes]:
@@ -95,5 +95,5 @@ def _parse(content: bytes) -> Keyring:
     except BadText as error:
         raise BadKeys(str(error)) from None
     if not keyring.ids:
-        raise BadKeys("there is no key; create one: quorumlog key new FILE")
+        raise BadKeys("no key found; create one with: quorumlog key new FILE")
     return keyring

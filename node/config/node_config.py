@@ -39,9 +39,9 @@ _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARN
 
 # The names of the file's sections in --help.
 _SECTIONS = {
-    "": "the node and its cluster",
+    "": "node and cluster",
     "client": "clients",
-    "peer": "the other nodes",
+    "peer": "peers",
     "http": "probes, metrics and the status page",
     "wire": "clients",
     "kafka": "Kafka clients",
@@ -193,9 +193,9 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         metavar="KEY=VALUE",
         action="append",
         default=[],
-        help="any setting by its key; may be repeated",
+        help="set any setting by its key; may be repeated",
     )
-    parser.add_argument("--print-config", action="store_true", help="print the effective settings and stop")
+    parser.add_argument("--print-config", action="store_true", help="print the effective settings and exit")
     groups = {title: parser.add_argument_group(title) for title in _SECTIONS.values()}
     for setting in SETTINGS.values():
         default = f" (default: {setting.default})" if setting.default else ""
@@ -398,7 +398,7 @@ class _Builder:
         address = self._optional(key, Address)
         if address is None:
             if listen.is_wildcard:
-                problem = f"must be set, because {section}.listen ({listen}) is not an address to connect to"
+                problem = f"must be set, because others cannot connect to {section}.listen ({listen})"
                 raise ConfigError("configuration", key, problem)
             return listen
         if address.is_wildcard:
@@ -416,7 +416,7 @@ class _Builder:
         listen = self._optional(f"{section}.listen", Address)
         if listen is None:
             if self._optional(f"{section}.advertised", Address) is not None:
-                raise self._wrong(f"{section}.advertised", f"{section}.listen beside it")
+                raise self._wrong(f"{section}.advertised", f"{section}.listen to be set as well")
             return None
         if listen.is_wildcard and self._optional(f"{section}.advertised", Address) is None:
             # Who reaches one port most likely reaches the other, and can do without this one.
@@ -537,7 +537,7 @@ class _Builder:
                     "configuration", f"tls.{name}", "must be set: mutual TLS needs all three files"
                 )
             if not Path(file).is_file():
-                raise self._wrong(f"tls.{name}", "a file that exists")
+                raise self._wrong(f"tls.{name}", "an existing file")
         return TlsConfig(*(Path(file) for file in files.values() if file is not None))
 
     def _grants(self) -> Path | None:
@@ -545,15 +545,20 @@ class _Builder:
         if file is None:
             return None
         if self._tls() is None:
-            raise self._wrong("authorization.grants", "the tls keys beside it: only TLS identifies clients")
+            raise self._wrong(
+                "authorization.grants",
+                "the tls settings as well, because clients are identified only over TLS",
+            )
         if not Path(file).is_file():
-            raise self._wrong("authorization.grants", "a file that exists")
+            raise self._wrong("authorization.grants", "an existing file")
         return Path(file)
 
     def _login(self, client_advertised: Address) -> Endpoint | None:
         login = self._beside("login", client_advertised)
         if login is not None and self._tls() is None:
-            raise self._wrong("login.listen", "the tls keys beside it: passwords travel only over TLS")
+            raise self._wrong(
+                "login.listen", "the tls settings as well, because passwords are sent only over TLS"
+            )
         return login
 
     def _kafka(self) -> KafkaConfig | None:
@@ -566,16 +571,18 @@ class _Builder:
             raise self._wrong("kafka.default_partitions", f"1 to {MAX_PARTITIONS_PER_TOPIC}")
         if listen is None:
             if advertised is not None:
-                raise self._wrong("kafka.advertised", "kafka.listen beside it")
+                raise self._wrong("kafka.advertised", "kafka.listen to be set as well")
             return None
         if not all(each.port for each in listen):
-            raise self._wrong("kafka.listen", "fixed ports: every node tells clients those of the others")
+            raise self._wrong(
+                "kafka.listen", "fixed ports, because each node advertises the Kafka ports of the others"
+            )
         if advertised is None and any(each.is_wildcard for each in listen):
-            problem = "must be set, because kafka.listen is not an address to connect to"
+            problem = "must be set, because clients cannot connect to the address in kafka.listen"
             raise ConfigError("configuration", "kafka.advertised", problem)
         advertised = advertised or listen
         if len(advertised) != len(listen) or any(each.is_wildcard or not each.port for each in advertised):
-            raise self._wrong("kafka.advertised", "an address to connect to for each one in kafka.listen")
+            raise self._wrong("kafka.advertised", "one reachable address for each address in kafka.listen")
         try:
             require("kafka", "the Kafka listener")
         except MissingExtra as error:
@@ -589,7 +596,9 @@ class _Builder:
         if size is not None and not 0 < size < 2**63:
             raise self._wrong(key, "a size above zero")
         if size is not None and self._tls() is None:
-            raise self._wrong(key, "the tls keys beside it: without TLS anyone could forge events")
+            raise self._wrong(
+                key, "the tls settings as well, because without TLS anyone could forge audit events"
+            )
         return size
 
     def _format(self) -> Format:

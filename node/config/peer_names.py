@@ -55,7 +55,7 @@ class PeerNames:
         stem = node_id.rstrip(digits) if self.stem is None else self.stem
         if not node_id.startswith(stem) or not node_id.removeprefix(stem).isdigit():
             example = (self.stem or "quorumlog-") + self.numbers[0]
-            raise BadValue(f"names that fit this node ({node_id}), as they fit {example}")
+            raise BadValue(f"names that match this node's id ({node_id}), as they would match {example}")
         return stem
 
     def _address(self, node_id: str) -> Address:
@@ -80,6 +80,6 @@ def _parse_names(text: str) -> PeerNames:
         raise BadValue(_EXPECTED)
     stem, first, last, domain = match.groups(default="")
     if not 0 <= int(last) - int(first) < _MEMBERS_MAX:
-        raise BadValue(f"a range that rises, of at most {_MEMBERS_MAX} members")
+        raise BadValue(f"an ascending range of at most {_MEMBERS_MAX} members")
     numbers = (str(number).zfill(len(first)) for number in range(int(first), int(last) + 1))
     return PeerNames(stem, tuple(numbers), domain, int(port))

@@ -98,10 +98,16 @@ _TABLE = (
     ),
     Setting("kafka.rack", parse_text, None, "rack of this node, for Kafka consumers with client.rack"),
     Setting(
-        "kafka.auto_create_topics", parse_switch, "false", "create a topic when a Kafka client asks for it"
+        "kafka.auto_create_topics",
+        parse_switch,
+        "false",
+        "create a missing topic when a Kafka client requests it",
     ),
     Setting(
-        "kafka.default_partitions", parse_count, "1", "partitions of a topic if a Kafka client names no count"
+        "kafka.default_partitions",
+        parse_count,
+        "1",
+        "default partition count of topics created by Kafka clients",
     ),
     Setting("raft.election_timeout_min", parse_duration, "400ms", "minimum election timeout"),
     Setting("raft.election_timeout_max", parse_duration, "800ms", "maximum election timeout"),
@@ -151,7 +157,12 @@ _TABLE = (
     ),
     Setting("limits.record_bytes", parse_size, "1MiB", "maximum size of a record"),
     Setting("limits.batch_bytes", parse_size, "8MiB", "maximum size of a batch body"),
-    Setting("limits.concurrent_calls", parse_count, "4096", "maximum concurrent calls, including streams"),
+    Setting(
+        "limits.concurrent_calls",
+        parse_count,
+        "4096",
+        "maximum concurrent calls per listener, including streams",
+    ),
     Setting("limits.connections", parse_count, "2048", "maximum client connections per port"),
     Setting(
         "limits.write_timeout",
@@ -196,8 +207,8 @@ SETTINGS = {setting.key: setting for setting in _TABLE}
 
 
 def suggestion(key: str, choices: list[str] | None = None) -> str:
-    """Return "; the nearest is X" if `key` is a close misspelling of a valid key, or else an empty string."""
+    """Return "; did you mean X?" if `key` is a close misspelling of a valid key, or else an empty string."""
     valid = choices if choices is not None else list(SETTINGS)
     by_name = [each for each in valid if each.rpartition(".")[2] == key]  # the section was forgotten
     found = by_name or difflib.get_close_matches(key, valid, n=1, cutoff=0.85)
-    return f"; the nearest is {found[0]}" if found else ""
+    return f"; did you mean {found[0]}?" if found else ""

@@ -71,7 +71,9 @@ class Guard(grpc.aio.ServerInterceptor):
         elif certified.identity.is_node and self._is_member(certified.identity.name):
             forwarded = decode_caller(claimed)
         else:
-            Access(method, certified, peer, self._grants, None).deny("only a member speaks for others")
+            Access(method, certified, peer, self._grants, None).deny(
+                "only cluster members may forward calls for clients"
+            )
         access = Access(method, certified, peer, self._grants, forwarded)
         access.admit()
         return access

@@ -78,7 +78,9 @@ def open_port(config: Config, guard: Guard | None, certificates: Certificates | 
     except RuntimeError as error:
         raise OSError(f"client.listen: {listen} cannot be bound: {error}") from error
     if certificates is None and not (listen.is_loopback and config.peer.listen.is_loopback):
-        logger.warning("without TLS anyone who reaches %s or %s has full access", listen, config.peer.listen)
+        logger.warning(
+            "TLS is off: anyone who can reach %s or %s has full access", listen, config.peer.listen
+        )
     advertised = config.client.advertised
     address = advertised.with_port(port) if advertised.port == 0 else advertised
     return ClientPort(server, address, partial(cut_connection, port=port))
@@ -143,7 +145,7 @@ def cut_connection(peer: str, port: int) -> None:
     wanted = host.strip("[]"), int(peer_port)
     descriptors = open_descriptors()
     if not descriptors:
-        logger.error("connections cannot be cut: this system does not list the open descriptors")
+        logger.error("cannot disconnect slow clients: this system does not list open file descriptors")
     for descriptor in descriptors:
         with contextlib.suppress(OSError):  # closed meanwhile, no socket, or not connected
             duplicate = os.dup(descriptor)

@@ -51,7 +51,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         begin_request(metadata.items())
         access = Access(method, await self._logins.sign_in(authorization, peer), peer, self._grants, None)
         if CALLER in metadata:
-            access.deny("only a member speaks for others")
+            access.deny("only cluster members may forward calls for clients")
         access.check_method()
         return access
 

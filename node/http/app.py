@@ -94,9 +94,9 @@ class HttpApp:
     async def _answer(self, request: Request, method: str, handler: Handler) -> Response:
         if request.headers.get("content-length", "0") != "0" or "transfer-encoding" in request.headers:
             # It will not be read; closing keeps it from being sent for ever.
-            return PlainTextResponse("no body is taken here\n", 413, {"Connection": "close"})
+            return PlainTextResponse("request bodies are not accepted\n", 413, {"Connection": "close"})
         if not self._is_our_name(request.headers.get("host", "")):
-            return PlainTextResponse("this node is not known under that name\n", 421)
+            return PlainTextResponse("the Host header does not match this node\n", 421)
         peer = f"{request.client.host}:{request.client.port}" if request.client is not None else "?"
         try:
             self._runner.admit(while_stopping=True)
@@ -142,6 +142,6 @@ class PageFiles:
     async def _file(self, request: Request, viewer: Caller) -> Response:
         found = self._files.get(request.path_params.get("file", "index.html"))
         if found is None:
-            return PlainTextResponse("there is no such file\n", 404)
+            return PlainTextResponse("file not found\n", 404)
         content, media_type = found
         return Response(content, media_type=media_type)

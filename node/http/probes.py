@@ -54,7 +54,7 @@ class Probes:
         name = request.path_params["check"]
         why = self._checks.ready().results.get(name)
         if why is None:
-            return PlainTextResponse("there is no such check\n", 404)
+            return PlainTextResponse("unknown check\n", 404)
         return PlainTextResponse(f"{why or 'ok'}\n", 503 if why else 200)
 
     async def _show_metrics(self, request: Request, viewer: Caller) -> Response:

@@ -27,7 +27,7 @@ class Unknown:
 
     def require(self, topic: str) -> None:
         """See Caller."""
-        raise Refusal(Reason.UNAUTHENTICATED, "topics are shown to callers with a client certificate")
+        raise Refusal(Reason.UNAUTHENTICATED, "a client certificate is required to see topics")
 
     def sees(self, topic: str) -> bool:
         """See Caller."""

@@ -39,7 +39,7 @@ def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, b
     if magic != records.MAGIC or length != records.length_of(len(body)):
         raise BadBatch(f"records: expected exactly one batch of format {records.MAGIC}")
     if crc != crc32c(body):
-        raise BadChecksum("the batch does not have the checksum that it states")
+        raise BadChecksum("batch checksum mismatch")
     head = records.head_of(body)
     if not compression.NONE <= head.attributes <= compression.ZSTD:
         raise BadBatch(

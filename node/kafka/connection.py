@@ -170,9 +170,7 @@ class KafkaConnection(asyncio.Protocol):
     def close(self, why: str, level: int = logging.INFO) -> None:
         """End the connection after the responses that were sent."""
         if not self.transport.is_closing():
-            logger.log(
-                level, "Kafka client %r at %s is disconnected: %s", self._client_id[:100], self.peer, why
-            )
+            logger.log(level, "disconnected Kafka client %r at %s: %s", self._client_id[:100], self.peer, why)
             self.transport.close()
         elif self._is_draining:
             self._end()
@@ -233,7 +231,7 @@ class KafkaConnection(asyncio.Protocol):
         while len(buffer) >= _SIZE.size and (self._is_draining or not self.transport.is_closing()):
             (size,) = _SIZE.unpack_from(buffer)
             if not _HEADER.size <= size <= (most := SMALL_BYTES if self.is_stranger else FRAME_BYTES_MAX):
-                raise BadRequest(f"a frame has {_HEADER.size} to {most} bytes, got {size}")
+                raise BadRequest(f"frame size: expected {_HEADER.size} to {most} bytes, got {size}")
             end = _SIZE.size + size
             if len(buffer) < _SIZE.size + _HEADER.size:
                 break
@@ -262,7 +260,7 @@ class KafkaConnection(asyncio.Protocol):
         """Return the API of the next request, if it can be answered. Raises BadRequest."""
         api = APIS.get(key)
         if api is None:
-            problem = f"API key {key}, version {version}, is not served"
+            problem = f"API key {key}, version {version}, is not supported"
         else:
             lowest = PRODUCE_LOWEST_SERVED if api is PRODUCE else api.lowest
             if lowest <= version and (version <= api.highest or api is API_VERSIONS):
@@ -308,7 +306,7 @@ class KafkaConnection(asyncio.Protocol):
             self._context.services.runner.admit(while_stopping=True)
         if api.method is not None:
             if self.is_stranger:
-                raise BadRequest("it needs a client certificate, or SASL first")
+                raise BadRequest("authentication is required: use a client certificate or SASL")
             caller = self._listener.caller(api.method, self.sasl.user or self._certificate, self.peer)
         owner = caller.identity.name if caller.identity is not None else self.peer
         response_class = message_class(api.name, version, "Response")
@@ -363,7 +361,7 @@ class KafkaConnection(asyncio.Protocol):
                 response = [encoding()]
         self._finish(request, response)
         if self.sasl.has_failed:
-            self.close("SASL has failed", logging.DEBUG)  # the audit log has it, within limits
+            self.close("SASL authentication failed", logging.DEBUG)  # the audit log has it, within limits
         elif self.is_stranger and self.sasl.user is not None:
             self.is_stranger = False
             self._cancel_timer()
@@ -380,7 +378,7 @@ class KafkaConnection(asyncio.Protocol):
 
     def _produced(self, request: _Request, response: list[bytes] | bool) -> None:
         if response is False:  # the only way to tell a client with acks=0
-            self.close("a write with acks=0 has failed")
+            self.close("a write with acks=0 failed")
         self._finish(request, [] if isinstance(response, bool) else response)
         if self._buffer:  # not from within the callback of a commit
             asyncio.get_running_loop().call_soon(self.advance)

@@ -50,14 +50,14 @@ class Sasl:
     async def _plain(self, logins: Logins, message: str) -> bytes:
         acting_as, user, password = message.split("\0")
         if acting_as not in ("", user) or ":" in user:
-            raise ValueError("another user")
+            raise ValueError("the authorization id differs from the user")
         self.user = await logins.sign_in(basic(user, password), self._peer)
         return b""
 
     def _first(self, logins: Logins, message: str) -> str:
         match = _CLIENT_FIRST.fullmatch(message)
         if match is None or match[2] not in (None, "", match[4]):
-            raise ValueError("no client-first message")
+            raise ValueError("invalid client-first message")
         name = match[4].replace("=2C", ",").replace("=3D", "=")
         self._challenge = logins.challenge(name, self.mechanism, self._peer)
         self._header, self._nonce = match[1], match[5] + secrets.token_urlsafe(24)
@@ -74,7 +74,7 @@ class Sasl:
             or not match[3].endswith(self._nonce)
             or base64.b64decode(match[2]).decode() != self._header
         ):
-            raise ValueError("no client-final message")
+            raise ValueError("invalid client-final message")
         transcript = f"{self._transcript},{match[1]}".encode()
         self.user = logins.check_proof(challenge, transcript, base64.b64decode(match[4]), self._peer)
         return f"v={base64.b64encode(scram.server_signature(challenge.verifier, transcript)).decode()}"

@@ -103,7 +103,7 @@ def changes_for(configs: Mapping[str, str], present: TopicSettings = UNLIMITED) 
     stored = json.dumps(dict(configs), sort_keys=True, separators=(",", ":")) if configs else ""
     if len(stored) > KAFKA_CONFIGS_BYTES:
         raise KafkaError(
-            ErrorCode.invalid_config, f"a topic's configs take at most {KAFKA_CONFIGS_BYTES} bytes"
+            ErrorCode.invalid_config, f"topic configs are limited to {KAFKA_CONFIGS_BYTES} bytes per topic"
         )
     wanted = {**_effects(configs), "kafka_configs": stored}
     return entry_pb2.TopicSettings(

@@ -82,7 +82,9 @@ class _Text(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         """Return the line."""
         repeats = getattr(record, "repeats", 0)
-        return super().format(record) + (f" (again, {repeats} times)" if repeats else "")
+        return super().format(record) + (
+            f" (repeated {'once' if repeats == 1 else f'{repeats} times'})" if repeats else ""
+        )
 
 
 class _Json(logging.Formatter):

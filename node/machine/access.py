@@ -64,14 +64,17 @@ class Access(Part):
 
     def _check_grant(self, grant: entry_pb2.Grant, _context: Context) -> Refused | None:
         if len(self.grants) >= MAX_GRANTS:
-            return table_full("grants", f"grants: there are {MAX_GRANTS}, as many as may be")
+            return table_full("grants", f"grants: the limit of {MAX_GRANTS} is reached")
         named = {role.name for role in self.roles}
         for role in grant.rights.roles:
             if role not in ROLES and role not in named:
                 there = ", ".join((*ROLES, *sorted(named)[:10]))
                 return _refused(f"role: expected {there}, got {role[:64]!r}")
             if role in named and _has_patterns(grant.rights):
-                return _refused(f"role {role}: it has topics, groups and producers of its own")
+                return _refused(
+                    f"role {role} defines its own topics, groups and producers; do "
+                    "not specify them in the grant"
+                )
         return _check_name("clients", grant.clients) or _check_rights(grant.rights)
 
     def _add_grant(self, grant: entry_pb2.Grant, _finding: None, context: Context) -> AccessChanged:
@@ -82,7 +85,7 @@ class Access(Part):
     def _check_removal(self, removal: entry_pb2.RemoveGrant, _context: Context) -> Refused | None:
         if any(grant.grant_id == removal.grant_id for grant in self.grants):
             return None
-        return _refused(f"there is no grant {removal.grant_id}")
+        return _refused(f"grant {removal.grant_id} does not exist")
 
     def _remove_grant(
         self, removal: entry_pb2.RemoveGrant, _finding: None, _context: Context
@@ -94,13 +97,19 @@ class Access(Part):
         is_there = any(each.name == role.name for each in self.roles)
         if not role.HasField("rights"):
             if not is_there:
-                return _refused(f"there is no role {role.name[:64]!r}")
+                return _refused(f"role {role.name[:64]!r} does not exist")
             users = [grant.clients for grant in self.grants if role.name in grant.rights.roles]
-            return _refused(f"role {role.name}: grants of {', '.join(users[:5])} use it") if users else None
+            return (
+                _refused(
+                    f"role {role.name} is still granted to {', '.join(users[:5])}; revoke those grants first"
+                )
+                if users
+                else None
+            )
         if role.name in ROLES:
-            return _refused(f"role {role.name}: it is one of those that are always there")
+            return _refused(f"role {role.name} is built in and cannot be changed")
         if len(self.roles) >= MAX_ROLES and not is_there:
-            return table_full("roles", f"roles: there are {MAX_ROLES}, as many as may be")
+            return table_full("roles", f"roles: the limit of {MAX_ROLES} is reached")
         for each in role.rights.roles:
             if each not in ROLES:
                 return _refused(f"role: expected {', '.join(ROLES)}, got {each[:64]!r}")
@@ -116,13 +125,13 @@ class Access(Part):
     def _check_user(self, user: entry_pb2.User, _context: Context) -> Refused | None:
         if not is_name(user.name):
             return _refused(
-                "user: expected 1 to 64 letters, digits, '.', '_' or '-', first a letter or digit"
+                "user: expected 1 to 64 letters, digits, '.', '_' or '-', beginning with a letter or digit"
             )
         if user.name not in self.users:
             if not user.verifiers:
-                return _refused(f"there is no user {user.name!r}")
+                return _refused(f"user {user.name!r} does not exist")
             if len(self.users) >= MAX_USERS:
-                return table_full("users", f"users: at most {MAX_USERS}")
+                return table_full("users", f"users: the limit of {MAX_USERS} is reached")
         if user.ByteSize() > MAX_BYTES:
             return _refused(f"user: at most {MAX_BYTES} bytes, got {user.ByteSize()}")
         if len({each.mechanism for each in user.verifiers}) < len(user.verifiers):
@@ -160,7 +169,7 @@ def _check_rights(rights: entry_pb2.Rights) -> Refused | None:
         return _refused(f"rights: at most {MAX_BYTES} bytes, got {rights.ByteSize()}")
     patterns = (*rights.topics, *rights.groups, *rights.producers)
     if not all(patterns) or any(map(has_controls, patterns)):
-        return _refused("patterns: expected texts without control characters")
+        return _refused("patterns: must not contain control characters")
     return None
 
 

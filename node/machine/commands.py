@@ -46,7 +46,7 @@ class Commands:
         needed = self.level_of(command)
         if needed <= level:
             return None
-        problem = f"the log is of feature level {level}, and this needs {needed}"
+        problem = f"this requires feature level {needed}, but the log is at level {level}"
         advice = "when every node runs this version, run `quorumlog cluster upgrade`"
         return Refused(Reason.UNSUPPORTED, f"{problem}: {advice}; for an embedded log, call log.upgrade()")
 
@@ -95,7 +95,7 @@ class Commands:
         name = operation.WhichOneof("operation")
         handler = self._handlers.get(name)
         if handler is None or handler.level > self._level.newest:
-            raise UnknownEntry(f"entry {context.raft_index}: an operation that this build does not know")
+            raise UnknownEntry(f"entry {context.raft_index}: unknown operation")
         message, body = getattr(operation, name), context.next_body
         context.next_body += handler.body_size(message)
         if name == "append":
@@ -108,7 +108,9 @@ def _check_places(steps: Sequence[_Step], context: Context) -> None:
     places = [handler.place for handler, _, _ in steps]
     if Place.ALONE in places or places != sorted(places) or places.count(Place.TRANSACTION) > 1:
         names = ", ".join(type(operation).__name__ for _, operation, _ in steps[:10])
-        raise UnknownEntry(f"entry {context.raft_index}: operations that cannot be in one command: {names}")
+        raise UnknownEntry(
+            f"entry {context.raft_index}: these operations cannot be combined in one command: {names}"
+        )
 
 
 def _first_results(steps: Sequence[_Step], context: Context) -> CommandResult | None:

@@ -67,7 +67,7 @@ class FeatureLevel(Part):
     def _check(self, setting: entry_pb2.SetFeatureLevel, _context: Context) -> Refused | None:
         if setting.level >= self.level:  # a repeat is no fault
             return None
-        problem = f"feature level: it is {self.level}, and never falls: got {setting.level}"
+        problem = f"feature level: cannot be lowered from {self.level} to {setting.level}"
         return Refused(Reason.BAD_REQUEST, problem)
 
     def _apply(self, setting: entry_pb2.SetFeatureLevel, _finding: None, context: Context) -> LevelSet:

@@ -37,17 +37,15 @@ class Growth(Part):
             )
         added = wanted - present
         if added and topic.settings.is_compacted and not request.force:
-            problem = (
-                f"{topic.name} is compacted: a key may get another partition, where its newer records do not"
-            )
+            problem = f"{topic.name} is compacted: a key may change partition, where new records do not"
             return Refused(
-                Reason.BAD_REQUEST, f"{problem} replace the older ones; force it if that is no harm"
+                Reason.BAD_REQUEST, f"{problem} replace the old ones; force the change if that is acceptable"
             )
         if added and topic.settings.key_guards and not request.force:
             problem = (
                 f"{topic.name} has key guards: a key may move to a partition that its guard does not see"
             )
-            return Refused(Reason.BAD_REQUEST, f"{problem}; force it if that is no harm")
+            return Refused(Reason.BAD_REQUEST, f"{problem}; force the change if that is acceptable")
         return self._topics.why_full(added) or self._groups.why_not_grow(topic, added) or topic
 
     def _add(self, request: entry_pb2.AddPartitions, topic: Topic, context: Context) -> PartitionsAdded:

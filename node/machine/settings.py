@@ -72,7 +72,7 @@ class Settings(Part):
             problem = f"clients: expected 1 to {MAX_CLIENTS_BYTES} bytes without control characters"
             return Refused(Reason.BAD_REQUEST, problem)
         if len(self.quotas) >= MAX_QUOTAS and all(each.clients != clients for each in self.quotas):
-            return table_full("quotas", f"quotas: there are {MAX_QUOTAS}, as many as may be")
+            return table_full("quotas", f"quotas: the limit of {MAX_QUOTAS} is reached")
         return None
 
     def _set_quota(self, setting: entry_pb2.SetQuota, _finding: None, _context: Context) -> QuotaSet:
@@ -84,7 +84,7 @@ class Settings(Part):
     def _check_limit(self, setting: entry_pb2.SetLogLimit, _context: Context) -> Refused | None:
         is_too_new = setting.limit == entry_pb2.LOG_GROUP_EXPIRY_MS and self._level.level < CAPACITY_LEVEL
         if is_too_new or setting.limit not in entry_pb2.LogLimit.values():
-            return Refused(Reason.BAD_REQUEST, f"limit of the log: unknown: {setting.limit}")
+            return Refused(Reason.BAD_REQUEST, f"unknown log limit: {setting.limit}")
         return None
 
     def _set_limit(self, setting: entry_pb2.SetLogLimit, _finding: None, _context: Context) -> LogLimitSet:
@@ -96,7 +96,7 @@ class Settings(Part):
 
     def _check_policy(self, setting: entry_pb2.SetSyncPolicy, _context: Context) -> Refused | None:
         if setting.policy not in entry_pb2.SyncPolicy.values():
-            return Refused(Reason.BAD_REQUEST, f"sync policy: unknown: {setting.policy}")
+            return Refused(Reason.BAD_REQUEST, f"unknown sync policy: {setting.policy}")
         return None
 
     def _set_policy(self, setting: entry_pb2.SetSyncPolicy, _finding: None, _context: Context) -> PolicySet:

@@ -41,7 +41,7 @@ def check_name(name: str) -> Refused | None:
     if _NAME.fullmatch(name) and name not in (".", ".."):
         return None
     shown = repr(name) if len(name) <= 64 else f"{len(name)} characters"
-    expected = f"1 to {MAX_NAME_LENGTH} of letters, digits, '.', '_', '-', and neither '.' nor '..'"
+    expected = f"1 to {MAX_NAME_LENGTH} letters, digits, '.', '_' or '-', and neither '.' nor '..'"
     return Refused(Reason.BAD_NAME, f"topic name: expected {expected}, got {shown}")
 
 
@@ -143,7 +143,7 @@ class FrozenTopic(NamedTuple):
 
 def unknown_id(topic_id: int) -> Refused:
     """Return the refusal for an id that no topic has."""
-    return Refused(Reason.UNKNOWN_TOPIC, f"topic id {topic_id}: deleted, or never created")
+    return Refused(Reason.UNKNOWN_TOPIC, f"topic id {topic_id} does not exist; it may have been deleted")
 
 
 def unknown_partition(topic: Topic, partition: int) -> Refused:
@@ -221,10 +221,13 @@ class Topics(Part):
         existing = self._by_name.get(name)
         if existing is not None:
             return Refused(
-                Reason.TOPIC_EXISTS, f"topic {name} exists", (("topic_id", str(existing.topic_id)),)
+                Reason.TOPIC_EXISTS, f"topic {name} already exists", (("topic_id", str(existing.topic_id)),)
             )
         if topic_id in self._by_id:
-            return Refused(Reason.BAD_REQUEST, "an entry creates one topic: its raft index is the topic's id")
+            return Refused(
+                Reason.BAD_REQUEST,
+                "an entry can create only one topic, because its Raft index is the topic id",
+            )
         return self.why_full(partitions)
 
     @property
@@ -236,8 +239,8 @@ class Topics(Part):
         """Return why the cluster cannot hold so many partitions more, or None."""
         if self._partition_count + partitions <= MAX_PARTITIONS:
             return None
-        problem = f"partitions: the cluster holds {self._partition_count} of at most {MAX_PARTITIONS}"
-        return table_full("partitions", f"{problem}, {partitions} more do not fit")
+        problem = f"partitions: the cluster has {self._partition_count} of at most {MAX_PARTITIONS}"
+        return table_full("partitions", f"{problem}; cannot add {partitions} more")
 
     def create(self, topic_id: int, name: str, partitions: int, created_ms: int) -> Topic:
         """Add a topic that `check_creation` has no objection to."""
@@ -363,7 +366,9 @@ class Topics(Part):
 
 def _why_bad(settings: entry_pb2.TopicSettings) -> Refused | None:
     if len(settings.kafka_configs) > KAFKA_CONFIGS_BYTES:
-        return Refused(Reason.BAD_REQUEST, f"Kafka configs: at most {KAFKA_CONFIGS_BYTES} characters in all")
+        return Refused(
+            Reason.BAD_REQUEST, f"Kafka configs: at most {KAFKA_CONFIGS_BYTES} characters in total"
+        )
     return None
 
 

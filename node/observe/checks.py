@@ -42,7 +42,7 @@ class Report:
         """Return a line for each check, in the words of Kubernetes."""
         lines = [self._line(name, why) for name, why in self.results.items()]
         if self.unknown:
-            lines.append(f"warn: there is no such check to exclude: {', '.join(sorted(self.unknown))}")
+            lines.append(f"warn: cannot exclude unknown checks: {', '.join(sorted(self.unknown))}")
         return [*lines, f"{self.path} check {'passed' if self.passed else 'failed'}"]
 
     def _line(self, name: str, why: str) -> str:

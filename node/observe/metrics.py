@@ -100,19 +100,19 @@ class Metrics:
 
     def _about_the_node(self) -> Iterator[Metric]:
         version = {"version": self._statuses.version, "python": platform.python_version()}
-        yield gauge("build_info", "Always 1; the labels name the versions.", [(version, 1)])
+        yield gauge("build_info", "Always 1; the labels contain the versions.", [(version, 1)])
         raised = {alarm.split(" ")[0] for alarm in self._consensus.alarms}
         alarms: list[tuple[Labels, float]] = [
             ({"alarm": alarm.lower()}, float(alarm in raised)) for alarm in Alarm
         ]
         yield gauge("alarm", "1 while the alarm is raised.", alarms)
         loop = self._consensus.loop_watch.histogram
-        yield histogram("loop_lag_seconds", "How late the event loop woke, ten times a second.", [({}, loop)])
+        yield histogram("loop_lag_seconds", "Event loop lag, sampled ten times per second.", [({}, loop)])
         if self._certificates is not None:
             expires_s = self._certificates.current().expires_s
             yield gauge(
                 "tls_certificate_expires_at_timestamp_seconds",
-                "When the node's certificate expires, in seconds since 1970.",
+                "Expiry time of the node's certificate, in Unix seconds.",
                 [({}, expires_s)],
             )
 
@@ -121,103 +121,109 @@ class Metrics:
         known = consensus.known_commit_index
         for name, help_, value in (
             ("has_leader", "1 if this node knows the leader.", status.leader_id is not None),
-            ("is_leader", "1 if this node leads.", status.role is Role.LEADER),
-            ("is_voter", "1 if this node's votes and copies count.", consensus.why_not_voting is None),
-            ("is_stale", "1 if this node is not fit to serve reads.", self._fitness.is_stale),
-            ("term", "The Raft term.", status.term),
-            ("members", "Members, learners included.", len(consensus.members)),
-            ("voters", "Members that vote.", sum(not each.learner for each in consensus.members.values())),
-            ("commit_index", "Last raft index committed that is here.", status.commit_index),
-            ("known_commit_index", "Last raft index committed, as a leader said.", known),
-            ("applied_index", "Last raft index applied here: readers see up to it.", status.applied_index),
-            ("log_first_index", "First raft index that is kept.", status.first_index),
-            ("log_last_index", "Last raft index in the log, committed or not.", status.last_index),
-            ("durable_index", "Last raft index that survives a power loss here.", status.durable_index),
+            ("is_leader", "1 if this node is the leader.", status.role is Role.LEADER),
+            ("is_voter", "1 if this node is a voter.", consensus.why_not_voting is None),
+            ("is_stale", "1 if this node is too stale to serve reads.", self._fitness.is_stale),
+            ("term", "Current Raft term.", status.term),
+            ("members", "Cluster members, including learners.", len(consensus.members)),
+            ("voters", "Voting members.", sum(not each.learner for each in consensus.members.values())),
+            ("commit_index", "Highest committed Raft index in this node's log.", status.commit_index),
+            ("known_commit_index", "Highest commit index reported by a leader.", known),
+            ("applied_index", "Highest Raft index applied on this node.", status.applied_index),
+            ("log_first_index", "First retained Raft index.", status.first_index),
+            ("log_last_index", "Last Raft index in the log, committed or not.", status.last_index),
+            ("durable_index", "Highest Raft index fsynced on this node.", status.durable_index),
         ):  # fmt: skip
             yield gauge(name, help_, [({}, value)])
-        yield counter("leader_changes", "How often another leader was seen.", [({}, self._leader_changes)])
+        yield counter("leader_changes", "Leader changes seen by this node.", [({}, self._leader_changes)])
         peers = [({"peer": peer.node_id}, peer) for peer in status.peers.values()]
         yield gauge(
             "peer_connected",
-            "1 while there is a session with the peer.",
+            "1 while the peer is connected.",
             [(label, float(peer.connected)) for label, peer in peers],
         )
         yield gauge(
             "replication_lag_entries",
-            "Entries that the peer lacks; only the leader reports it.",
+            "Replication lag of the peer in entries; only the leader reports it.",
             [(label, lag_of(peer, status.last_index)) for label, peer in peers if peer.state],
         )
         counted = consensus.counters()
         yield histogram(
             "append_duration_seconds",
-            "From an entry's place in the leader's log until it is applied there.",
+            "Time from appending an entry on the leader until applying it there.",
             [({}, counted.appends)],
         )
         yield histogram(
             "append_stage_duration_seconds",
-            "Stages of the same entries.",
+            "Time that entries spend in each stage between append and apply.",
             [({"stage": stage}, each) for stage, each in counted.stages.items()],
         )
         yield counter(
             "snapshots_sent",
-            "Transfers of a state to a peer that were begun.",
+            "Snapshot transfers to peers that were started.",
             [({}, counted.snapshots_sent)],
         )
         yield counter(
-            "snapshots_installed", "States installed from a leader.", [({}, counted.snapshots_installed)]
+            "snapshots_installed", "Snapshots installed from a leader.", [({}, counted.snapshots_installed)]
         )
 
     def _about_the_disk(self) -> Iterator[Metric]:
         status, counted = self._consensus.status(), self._consensus.counters()
-        yield histogram("fsync_duration_seconds", "Syncs of the log.", [({}, counted.syncs)])
+        yield histogram("fsync_duration_seconds", "Duration of log fsyncs.", [({}, counted.syncs)])
         disk = os.statvfs(self._data)
-        yield gauge("segments", "Segments of the log.", [({}, status.segments)])
-        yield gauge("disk_bytes", "Bytes of the log.", [({}, status.log_bytes)])
+        yield gauge("segments", "Number of log segments.", [({}, status.segments)])
+        yield gauge("disk_bytes", "Size of the log in bytes.", [({}, status.log_bytes)])
         archives = self._machine.archives.topics.values()
         hidden = self._machine.redactions.count
         yield gauge(
-            "redacted_records", "Redacted records whose bytes may still be on a disk.", [({}, hidden)]
+            "redacted_records", "Redacted records that may not be erased from all disks yet.", [({}, hidden)]
         )
         encryptions = self._machine.current_key.encryptions
-        yield gauge("key_encryptions", "Batches encrypted with the key in use, at most.", [({}, encryptions)])
+        yield gauge(
+            "key_encryptions",
+            "Upper bound of the batches encrypted with the current key.",
+            [({}, encryptions)],
+        )
         yield gauge(
             "archive_files",
-            "Files with older records of single topics.",
+            "Number of archive files, which hold older records of single topics.",
             [({}, len(self._consensus.log.archive.here))],
         )
         yield gauge(
-            "archive_bytes", "Bytes of these files.", [({}, sum(sum(topic.all_sizes) for topic in archives))]
+            "archive_bytes",
+            "Size of the archive files in bytes.",
+            [({}, sum(sum(topic.all_sizes) for topic in archives))],
         )
         yield gauge("disk_free_bytes", "Free bytes on the log disk.", [({}, disk.f_bavail * disk.f_frsize)])
         yield gauge("disk_size_bytes", "Size of the log disk.", [({}, disk.f_blocks * disk.f_frsize)])
         yield counter(
-            "checksum_failures", "Places in the log that failed a check.", [({}, counted.damage_met)]
+            "checksum_failures", "Corrupt locations detected in the log.", [({}, counted.damage_met)]
         )
         yield gauge(
-            "damaged_files", "Files that are fenced until they are repaired.", [({}, counted.damaged_files)]
+            "damaged_files", "Files quarantined until they are repaired.", [({}, counted.damaged_files)]
         )
         scrub = status.scrub
-        yield counter("scrubs", "Walks over all sealed segments that are finished.", [({}, scrub.walks)])
-        yield counter("scrub_damaged_files", "Damaged files that scrubbing found.", [({}, scrub.found)])
+        yield counter("scrubs", "Completed scrubs of all sealed segments.", [({}, scrub.walks)])
+        yield counter("scrub_damaged_files", "Corrupt files found by scrubbing.", [({}, scrub.found)])
         yield gauge(
-            "scrub_overdue_seconds", "Time since a scrub should have completed.", [({}, scrub.overdue_s)]
+            "scrub_overdue_seconds", "Time by which the current scrub is overdue.", [({}, scrub.overdue_s)]
         )
 
     def _about_calls(self) -> Iterator[Metric]:
         calls = self._calls
         yield histogram(
             "request_duration_seconds",
-            "gRPC calls with one answer.",
+            "Duration of unary calls.",
             [({"method": method, "code": code}, each) for (method, code), each in calls.durations.items()],
         )
         yield gauge(
             "streams",
-            "gRPC streams that are open.",
+            "Open streams.",
             [({"method": method}, n) for method, n in calls.open_streams.items()],
         )
         yield counter(
             "streams_ended",
-            "gRPC streams that have ended.",
+            "Streams that have ended.",
             [({"method": method, "code": code}, n) for (method, code), n in calls.ended_streams.items()],
         )
 
@@ -230,29 +236,29 @@ class Metrics:
         shown = _bounded(seen)
         yield gauge(
             "metrics_omitted_topics",
-            "Topics without series of their own here.",
+            "Topics omitted from the per-topic metrics.",
             [({}, len(seen) - len(shown))],
         )
         labelled = [({"topic": topic.name}, topic) for topic in shown]
         traffic = [(label, self._traffic.of(topic.topic_id)) for label, topic in labelled]
         yield counter(
             "records_in",
-            "Records appended, since the topic was created.",
+            "Records appended since the topic was created.",
             [(label, sum(each.next_offset for each in topic.partitions)) for label, topic in labelled],
         )
         yield counter(
             "bytes_in",
-            "Bytes of batches applied here, including those replayed at a start.",
+            "Bytes of batches applied on this node, including those replayed at startup.",
             [(label, each.bytes_in) for label, each in traffic],
         )
         yield counter(
             "records_out",
-            "Records given to readers by this node.",
+            "Records served to consumers by this node.",
             [(label, each.records_out) for label, each in traffic],
         )
         yield counter(
             "bytes_out",
-            "Bytes of batches given to readers by this node.",
+            "Bytes of batches served to consumers by this node.",
             [(label, each.bytes_out) for label, each in traffic],
         )
         places = [
@@ -262,12 +268,12 @@ class Metrics:
         ]
         yield gauge(
             "log_start_offset",
-            "First offset that can be read.",
+            "Earliest readable offset.",
             [(at, each.start_offset) for at, each in places],
         )
         yield gauge(
             "log_end_offset",
-            "Offset that the next record gets.",
+            "Offset of the next record to be appended.",
             [(at, each.next_offset) for at, each in places],
         )
 

@@ -54,7 +54,7 @@ class WorkMetrics:
         return [
             *self._about_groups(shown, len(seen)),
             gauge("group_lag_records", "Records that the group has not committed.", lags),
-            gauge("queue_records", "Jobs of a queue that are not done; only the leader knows.", states),
+            gauge("queue_records", "Unfinished jobs of a queue; only the leader reports it.", states),
             *self._about_queues([group for group in shown if group.kind == entry_pb2.GROUP_QUEUE]),
             *self._about_the_cleaner(),
             *self._about_tables(),
@@ -63,8 +63,16 @@ class WorkMetrics:
 
     def _about_tables(self) -> Iterator[Metric]:
         rows = [({"table": each.name}, each) for each in tables(self._machine)]
-        yield gauge("state_table_used", "Usage of a bounded table.", [(at, each.used) for at, each in rows])
-        yield gauge("state_table_limit", "Limit of a bounded table.", [(at, each.limit) for at, each in rows])
+        yield gauge(
+            "state_table_used",
+            "Current size of a table of the replicated state.",
+            [(at, each.used) for at, each in rows],
+        )
+        yield gauge(
+            "state_table_limit",
+            "Maximum size of a table of the replicated state.",
+            [(at, each.limit) for at, each in rows],
+        )
 
     def _lags(self, group: Group, caller: Caller) -> Iterator[tuple[Labels, float]]:
         for topic_id in group.topics:
@@ -75,7 +83,9 @@ class WorkMetrics:
     def _about_groups(self, shown: list[Group], seen: int) -> Iterator[Metric]:
         labelled = [({"group": group.name}, group) for group in shown]
         yield gauge("groups", "Consumer groups.", [({}, len(self._machine.groups))])
-        yield gauge("metrics_omitted_groups", "Groups without series here.", [({}, seen - len(shown))])
+        yield gauge(
+            "metrics_omitted_groups", "Groups omitted from the per-group metrics.", [({}, seen - len(shown))]
+        )
         yield gauge(
             "group_members",
             "Consumers of the group.",
@@ -83,7 +93,7 @@ class WorkMetrics:
         )
         yield counter(
             "group_changes",
-            "Changes of the group's members, subscriptions or assignment, since it was made.",
+            "Changes of the group's members, subscriptions or assignment since its creation.",
             [(label, each.generation) for label, each in labelled],
         )
 
@@ -91,12 +101,12 @@ class WorkMetrics:
         """Yield counters. All are there before the first event, since Prometheus sees only changes."""
         yield counter(
             "queue_redeliveries",
-            "Attempts at jobs that failed, so that the job is given out again.",
+            "Failed job attempts that lead to a redelivery.",
             [({"group": queue.name}, self._queues.failures[queue.group_id]) for queue in queues],
         )
         yield counter(
             "queue_given_up",
-            "Jobs that no worker has done.",
+            "Jobs that were dead-lettered, terminated or expired.",
             [
                 (
                     {"group": queue.name, "reason": reason},
@@ -109,33 +119,35 @@ class WorkMetrics:
 
     def _about_the_cleaner(self) -> Iterator[Metric]:
         stats = self._cleaner
-        yield counter("cleaner_passes", "Looks of the cleaner at all topics.", [({}, stats.passes)])
-        yield counter("cleaner_failures", "Looks that failed, or left out a topic.", [({}, stats.failures)])
-        yield counter("cleaner_read_bytes", "Bytes that the cleaner has read.", [({}, stats.read_bytes)])
-        yield counter("cleaner_written_bytes", "Bytes that it has written.", [({}, stats.written_bytes)])
+        yield counter("cleaner_passes", "Cleaner passes over all topics.", [({}, stats.passes)])
+        yield counter(
+            "cleaner_failures", "Cleaner passes that failed or skipped a topic.", [({}, stats.failures)]
+        )
+        yield counter("cleaner_read_bytes", "Bytes read by the cleaner.", [({}, stats.read_bytes)])
+        yield counter("cleaner_written_bytes", "Bytes written by the cleaner.", [({}, stats.written_bytes)])
         yield gauge(
             "cleaner_waiting_bytes",
-            "Bytes of compacted topics that are not compacted yet; 0 unless this node leads.",
+            "Bytes of compacted topics that await compaction; 0 unless this node is the leader.",
             [({}, stats.waiting_bytes)],
         )
         yield gauge(
             "cleaner_last_pass_timestamp_seconds",
-            "When the last look ended, in seconds since 1970; 0: none has here.",
+            "End of the last cleaner pass on this node, in Unix seconds; 0 if there was none.",
             [({}, stats.last_pass_ms / 1000)],
         )
 
     def _about_quotas(self) -> Iterator[Metric]:
         throttle = self._throttle
         limits = {(clients, kind): limit for clients, kind, limit in throttle.limits}
-        yield gauge("quota_limit", "What a client may do in a second.", _by_quota(limits, limits))
+        yield gauge("quota_limit", "Limit of a client quota, per second.", _by_quota(limits, limits))
         yield counter(
             "throttled_seconds",
-            "Time for which clients waited, since they were beyond a quota.",
+            "Time for which clients were throttled by a quota.",
             _by_quota(limits, throttle.held_s),
         )
         yield counter(
             "throttled_refusals",
-            "Requests refused, since they would have waited for too long.",
+            "Requests refused because a quota would have delayed them for too long.",
             _by_quota(limits, throttle.refused),
         )
 

@@ -71,9 +71,10 @@ def silence_of_leader(error: grpc.aio.AioRpcError, address: str) -> Refusal:
         # gRPC's own refusal (too many calls): the request did not reach the services.
         return Refusal(Reason.BUSY, f"the leader at {address}: {error.details()}")
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-        problem = f"the leader at {address} runs another version, which does not know this request"
+        problem = f"the leader at {address} runs another version, which does not support this request"
         return Refusal(Reason.UNSUPPORTED, f"{problem}: {UPGRADE_STEP}")
     said = f"{error.code().name}: {error.details()}"
     return Refusal(
-        Reason.OUTCOME_UNKNOWN, f"the leader at {address} did not respond ({said}); it may have done it"
+        Reason.OUTCOME_UNKNOWN,
+        f"the leader at {address} did not respond ({said}); the request may have been applied",
     )

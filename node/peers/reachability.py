@@ -44,9 +44,9 @@ async def watch_names(
             names = ", ".join(f"{host} ({why})" for host, why in missing.items())
             known = f"{len(hosts) - len(missing)} of {len(hosts)}"
             if missing:
-                logger.warning("%s members have an address; waiting for %s", known, names)
+                logger.warning("resolved the addresses of %s members; waiting for %s", known, names)
             else:
-                logger.info("%s members have an address", known)
+                logger.info("resolved the addresses of %s members", known)
             told = missing
         if not missing:
             return
@@ -56,7 +56,7 @@ async def watch_names(
 async def why_unreachable(address: str, timeout_s: float) -> str:
     """Return why no node listens at a peer address; empty: one does. It has that long to begin."""
     host, _, port = address.rpartition(":")
-    why = "no answer"
+    why = "no response"
     try:
         async with asyncio.timeout(timeout_s):
             while True:

@@ -104,7 +104,7 @@ class _Relay:
             if not self._is_stopped:
                 raise
             unknown = Refusal(
-                Reason.OUTCOME_UNKNOWN, "another node leads now; the one before may have done it"
+                Reason.OUTCOME_UNKNOWN, "the leader changed; the previous leader may have applied the request"
             )
             raise self._meaning(unknown) from None
         finally:
@@ -161,5 +161,5 @@ class _Relay:
         if self._is_stopped:
             return not_leader(self._consensus)
         return Refusal(
-            Reason.NO_LEADER, "the connection to the leader ended after its response to everything sent"
+            Reason.NO_LEADER, "the connection to the leader closed; all requests sent on it were answered"
         )

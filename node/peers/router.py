@@ -145,7 +145,13 @@ class Router:
             raise not_leader(self._consensus)
         size = len(raw)
         if self._forwarding_bytes + size > _FORWARDING_BYTES:
-            raise Refusal(Reason.BUSY, f"{self._forwarding_bytes} bytes wait here for the leader's response")
+            raise Refusal(
+                Reason.BUSY,
+                (
+                    f"too many forwarded requests ({self._forwarding_bytes} bytes) are waiting for the "
+                    "leader; retry later"
+                ),
+            )
         self._forwarding_bytes += size
         try:
             return await self._ask_leader(method, raw, call, left_s)
@@ -157,7 +163,7 @@ class Router:
         channel = await self._channels.ready(address, min(left_s, _CONNECT_S))
         if channel is None:
             raise Refusal(
-                Reason.NO_LEADER, f"the leader, {self._consensus.leader_id}, is not reached at {address}"
+                Reason.NO_LEADER, f"cannot reach the leader {self._consensus.leader_id} at {address}"
             )
         send: UnaryCallable = channel.unary_unary(method)
         tracer = self._tracer

@@ -70,15 +70,15 @@ class ReadFitness:
         if leader_id is None:
             cause = "no leader is known"
         elif leader_id == self._consensus.node_id:
-            cause = "no majority confirms its leadership in time"
+            cause = "a majority did not confirm its leadership in time"
         else:
             cause = f"it lags behind the leader {leader_id}"
-        return f"last current {self.staleness_s:.1f} s ago; {cause}"
+        return f"last up to date {self.staleness_s:.1f} s ago; {cause}"
 
     @property
     def why_unready(self) -> str:
         """As `why_stale`, but a node that has just started must also catch up first."""
-        return self.why_stale or ("the node has not caught up since its start" if self._is_starting else "")
+        return self.why_stale or ("the node has not caught up since it started" if self._is_starting else "")
 
     async def confirm(self, timeout_s: float) -> None:
         """Wait until the node has every write acknowledged so far, or is stale, or the time is up."""

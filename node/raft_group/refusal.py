@@ -22,4 +22,4 @@ class Refusal(Exception):
 
 def shutting_down() -> Refusal:
     """Return the refusal of a node that stops."""
-    return Refusal(Reason.SHUTTING_DOWN, "this node is shutting down; go on at another")
+    return Refusal(Reason.SHUTTING_DOWN, "this node is shutting down; retry on another node")

@@ -92,10 +92,10 @@ class Access:
         permission = self._permission
         self.check_fresh()
         if permission is None:
-            self.deny("there is no permission for this method")
+            self.deny("this method cannot be granted")
         elif self.identity.is_node:
             if not permission.nodes:
-                self.deny("a node makes this call only for a client")
+                self.deny("a node may call this method only on behalf of a client")
         elif permission.nodes and not self._grants.are_known:
             pass  # a cluster that has lost its majority must still say so
         elif not self._has_grant(permission):
@@ -121,7 +121,7 @@ class Access:
         """See Caller."""
         self.check_fresh()
         if not self.sees_group(group):
-            self.deny("the grant's `groups` do not name it", group=group)
+            self.deny("the grant's `groups` do not include it", group=group)
         self._log_object(group)
 
     def sees_group(self, group: str) -> bool:
@@ -139,7 +139,7 @@ class Access:
         roles = self._permission.roles
         grants = [grant for grant in self._grants.of(self.identity) if grant.roles & roles]
         if not any(grant.covers_producer(name) for grant in grants):
-            self.deny("the grant's `producers` do not name it", producer=name)
+            self.deny("the grant's `producers` do not include it", producer=name)
         return any(grant.producers is not None and grant.covers_producer(name) for grant in grants)
 
     def grants_of(self, client: str) -> Sequence[Grant]:

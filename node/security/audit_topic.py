@@ -113,7 +113,7 @@ class AuditTopic(logging.Handler):
         """Write the events that wait; if that fails they wait for the next time."""
         if is_user_topic(self._raft_group.machine.topics.named(AUDIT_TOPIC)):
             if not self._has_warned:
-                logger.warning("audit events are not copied while a user topic is named %s", AUDIT_TOPIC)
+                logger.warning("cannot store audit events: a user topic named %s exists", AUDIT_TOPIC)
             self._has_warned = True
             return
         try:
@@ -123,7 +123,7 @@ class AuditTopic(logging.Handler):
             for _ in range(0, len(self._waiting), _BATCH_EVENTS):
                 await self._write_batch()
         except Exception as error:  # noqa: BLE001 - refused_for knows each, or logs it
-            logger.warning("audit events cannot be written to their topic: %s", refused_for(error).message)
+            logger.warning("cannot write to the audit topic: %s", refused_for(error).message)
             return
         if self._dropped:
             event = {"event": "dropped", "count": self._dropped}

@@ -74,13 +74,13 @@ class Grants:
         if not self.are_known:
             if in_file:
                 return in_file
-            raise Refusal(Reason.NOT_CAUGHT_UP, "this node does not know yet what clients may do")
+            raise Refusal(Reason.NOT_CAUGHT_UP, "this node has not loaded the grants yet; retry later")
         return granted(client, in_file, self._in_log())
 
     def user(self, name: str) -> entry_pb2.User | None:
         """Return the user of this name, if there is one. Raises Refusal if users are not known yet."""
         if self._raft_group is None or not self.are_known:
-            raise Refusal(Reason.NOT_CAUGHT_UP, "this node does not know the users yet")
+            raise Refusal(Reason.NOT_CAUGHT_UP, "this node has not loaded the users yet; retry later")
         return self._raft_group.machine.access.users.get(name)
 
     def users_secret(self) -> bytes:
@@ -113,9 +113,9 @@ class Grants:
                 return
             self._stamp, self._table = stamp, load(self._file)
         except (OSError, BadTable) as error:
-            logger.error("%s: the grants cannot be read; the old ones stay in force: %s", self._file, error)
+            logger.error("%s: cannot read the grants; keeping the previous ones: %s", self._file, error)
         else:
-            logger.info("%s: the grants have changed: %d", self._file, len(self._table.entries))
+            logger.info("%s: reloaded %d grants", self._file, len(self._table.entries))
 
 
 def _stamp(file: Path) -> tuple[int, int, int]:

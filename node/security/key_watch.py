@@ -50,7 +50,7 @@ class KeyWatch:
             try:
                 keyring = await source.load()
             except BadKeys as error:
-                logger.warning("%s: %s; the node keeps its present keys", source.setting, error)
+                logger.warning("%s: %s; keeping the current keys", source.setting, error)
                 continue
             if keyring.ids != self._encryption.keyring.ids:
                 self._encryption.keyring = keyring
@@ -63,7 +63,7 @@ class KeyWatch:
                 try:
                     await self._look()
                 except RaftError as error:
-                    logger.debug("no node with the key took over: %s", error)
+                    logger.debug("failed to transfer leadership to a node that has the key: %s", error)
             await asyncio.sleep(LOOK_S)
 
     async def _look(self) -> None:

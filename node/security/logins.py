@@ -35,7 +35,7 @@ CONNECTIONS_MAX: Final = 8192  # that are remembered
 
 _WRONG: Final = "wrong user, password or token"
 _MISSING: Final = "expected a user and password, or a token"
-_TOO_MANY: Final = "too many attempts to sign in; try again in a second"
+_TOO_MANY: Final = "too many login attempts; try again in a second"
 _DECOY: Final = entry_pb2.ScramVerifier(
     mechanism=scram.SHA_256,
     salt=bytes(scram.SALT_BYTES_MIN),

@@ -68,7 +68,7 @@ class Certificates:
         except (OSError, Unfit) as error:
             named = f"{files.certificate}, {files.key}, {files.authority}"
             raise ConfigError(
-                "configuration", "tls", f"expected PEM files that belong together ({named}): {error}"
+                "configuration", "tls", f"expected matching PEM files ({named}): {error}"
             ) from error
 
     def current(self) -> Loaded:
@@ -95,7 +95,7 @@ class Certificates:
         names = certificate.get("subjectAltName", ())
         identity = identify(self._cluster, [value for kind, value in names if kind == "URI"], "a peer")
         if not identity.is_node:
-            raise BadIdentity(f"the certificate is not of a node: {identity}")
+            raise BadIdentity(f"not a node certificate: {identity}")
         return identity.name
 
     # HTTP
@@ -137,10 +137,10 @@ class Certificates:
                 return
             self._loaded = self._load(self._loaded.generation + 1)
         except (OSError, Unfit) as error:
-            logger.error("the TLS files have changed and cannot be used; the old ones stay: %s", error)
+            logger.error("cannot use the changed TLS files; keeping the previous ones: %s", error)
             return
         self._stamp = stamp
-        logger.info("the TLS files have changed: new connections use them")
+        logger.info("reloaded the TLS files; new connections use them")
 
     def _load(self, generation: int) -> Loaded:
         stamp = _stamp(self._files)
@@ -149,7 +149,7 @@ class Certificates:
         serving = self._context(ssl.PROTOCOL_TLS_SERVER)
         serving.verify_mode = ssl.CERT_OPTIONAL
         if _stamp(self._files) != stamp:
-            raise Unfit("they are being replaced at this moment")
+            raise Unfit("the files are still being replaced")
         if problem := why_unusable(key):
             raise Unfit(problem)
         expires_s = self._check(certificate)
@@ -175,11 +175,11 @@ class Certificates:
         except BadIdentity as error:
             raise Unfit(str(error)) from error
         if identity != Identity(self._node_id, is_node=True):
-            raise Unfit(f"the certificate is of {identity}, not of node {self._node_id}")
+            raise Unfit(f"the certificate belongs to {identity}, not to node {self._node_id}")
         now = dt.datetime.now(dt.UTC)
         begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
         if not begins <= now < ends:
-            raise Unfit(f"the certificate is valid from {begins} to {ends}, which is not now")
+            raise Unfit(f"the certificate is expired or not yet valid: it is valid from {begins} to {ends}")
         level = logging.WARNING if ends - now < _WARN_BEFORE else logging.INFO
         logger.log(level, "the certificate of node %s is valid until %s", self._node_id, ends)
         return ends.timestamp()

@@ -76,16 +76,20 @@ class AccessService:
         elif operation.HasField("set_user"):
             user = operation.set_user
             if caller.identity.user_version and user.name == name and not user.verifiers:
-                raise Refusal(Reason.BAD_REQUEST, f"{name} cannot delete itself: ask another administrator")
+                raise Refusal(
+                    Reason.BAD_REQUEST, f"{name} cannot delete its own user; ask another administrator"
+                )
         else:
             roles = [each for each in roles if each.name != operation.set_role.name] + [operation.set_role]
         if access.grants and not grants and in_file is None and not may_open:
-            problem = "it is the last grant: without any, a certificate without roles may do everything"
-            raise Refusal(Reason.BAD_REQUEST, f"{problem}; if that is wanted, say that it is the last")
+            problem = "this is the last grant: without grants, a certificate without roles has full access"
+            raise Refusal(
+                Reason.BAD_REQUEST, f"{problem}; to remove it anyway, confirm that it is the last one"
+            )
         after = granted(caller.identity, in_file, GrantTable.agreed(grants, roles))
         if not why_allowed(after, name, ADMIN, "", "")[0]:
-            problem = f"then {name} could not change access any more"
-            advice = f"first give {name} the role admin for everything"
+            problem = f"{name} would lose the permission to manage access"
+            advice = f"first grant {name} the admin role for the whole cluster"
             raise Refusal(Reason.BAD_REQUEST, f"{problem}: {advice}")
 
     @handles(Method.DESCRIBE_ACCESS)
@@ -128,9 +132,9 @@ class AccessService:
         if len(given) > 1:
             raise Refusal(Reason.BAD_REQUEST, f"expected one of topic, group and producer, got {len(given)}")
         if grants is None:
-            answer.reason = "without TLS nodes do not know their clients: all may do everything"
+            answer.reason = "TLS is off, so clients are not identified and have full access"
         elif client != own_name and not self._machine.access.grants and caller.grants_in_file() is None:
-            answer.reason = "there are no grants: only the roles in its certificate limit it"
+            answer.reason = "no grants are defined, so only the roles in its certificate apply"
             if client in self._machine.access.users:
                 answer.allowed, answer.reason = False, f"no grant names the user {client}"
         else:

@@ -215,4 +215,4 @@ def parse(kind: type[_Request], raw: bytes) -> _Request:
     try:
         return kind.FromString(raw)
     except DecodeError as error:
-        raise Refusal(Reason.BAD_REQUEST, f"not a {kind.DESCRIPTOR.name}: {error}") from error
+        raise Refusal(Reason.BAD_REQUEST, f"invalid {kind.DESCRIPTOR.name}: {error}") from error

@@ -64,7 +64,7 @@ class ClockWatch:
             try:
                 await self._consensus.propose(_proposal(entry_pb2.EntryHeader(step_ms=step_ms)), PROPOSAL_S)
             except RaftError as error:
-                logger.debug("a step of the clock is not recorded: %s", error)
+                logger.debug("failed to record a clock step: %s", error)
                 return False
         logger.warning("the cluster's clock has stepped forward by up to %d s", step_ms // 1000)
         return True
@@ -74,12 +74,13 @@ async def rewind(raft_group: RaftGroup, timeout_s: float) -> Committed:
     """Set the log's time back to the cluster's clock, if it is ahead. Raises Refusal, raft.errors."""
     consensus, level = raft_group.consensus, raft_group.machine.feature_level
     if 0 < level < CLOCK_LEVEL:
-        problem = f"the log is of feature level {level}, and a rewind needs {CLOCK_LEVEL}"
+        problem = f"a rewind requires feature level {CLOCK_LEVEL}, but the log is at level {level}"
         advice = "run `quorumlog cluster upgrade`; for an embedded log, call log.upgrade()"
         raise Refusal(Reason.UNSUPPORTED, f"{problem}: {advice}")
     if not consensus.cluster_time_ms:
         raise Refusal(
-            Reason.BUSY, "the clocks of a majority do not agree: start all nodes, and set their clocks"
+            Reason.BUSY,
+            "no majority of the nodes agrees on the time: start all nodes and synchronize their clocks",
         )
     return await consensus.propose(_proposal(entry_pb2.EntryHeader(rewinds=True)), timeout_s)
 

@@ -112,7 +112,7 @@ class ClusterService:
             if self._look_for is not None and node_id not in self._consensus.members:
                 why = await self._look_for(address, min(_NEWCOMER_S, left_s / 4))
                 if why:
-                    problem = f"{node_id} is no member: the leader does not reach it at {address}: {why}"
+                    problem = f"{node_id} was not added: the leader cannot reach it at {address}: {why}"
                     raise Refusal(Reason.MEMBERSHIP_REFUSED, f"{problem}; start it first")
                 self._newcomer = node_id, self._consensus.term, time.monotonic()
             term = self._consensus.term
@@ -125,7 +125,10 @@ class ClusterService:
                 if not self._never_connected(node_id):
                     raise
             await self._consensus.remove_member(node_id, left_s / 4)
-            problem = f"{node_id} is no member: {address} is not its peer port, or it refuses the leader"
+            problem = (
+                f"{node_id} was not added: {address} is not its peer port, or it rejected the leader's "
+                "connection"
+            )
             raise Refusal(Reason.MEMBERSHIP_REFUSED, problem)
 
         timeout_s = _seconds(request.timeout_ms, _CHANGE_S, _CHANGE_S_MAX)
@@ -168,7 +171,7 @@ class ClusterService:
             if not problem and self._look_for is not None:
                 problem = await self._look_for(address, min(_NEWCOMER_S, left_s / 4))
             if problem:
-                problem = f"{node_id} is not at {address}: {problem}; start it there first"
+                problem = f"cannot find {node_id} at {address}: {problem}; start it there first"
                 raise Refusal(Reason.MEMBERSHIP_REFUSED, problem)
             return self._members(await self._consensus.set_member_address(node_id, address, left_s / 2))
 
@@ -246,7 +249,7 @@ class ClusterService:
         if node_id not in self._consensus.members:
             names = ", ".join(sorted(self._consensus.members))
             shown = node_id[:_NODE_ID_LENGTH_MAX]
-            raise Refusal(Reason.UNKNOWN_NODE, f"{shown!r} is no member; members are {names}")
+            raise Refusal(Reason.UNKNOWN_NODE, f"{shown!r} is not a member; members are {names}")
 
     def _members(self, raft_index: int) -> bytes:
         return service_pb2.MembersResponse(

@@ -75,7 +75,7 @@ class KeyService:
                     await consensus.wait_applied(await consensus.read_index(_TIMEOUT_S), _TIMEOUT_S)
                     await self._begin(self._encryption.keyring.ids[0])
             except (Refusal, RaftError, TimeoutError) as error:
-                logger.debug("the log names no encryption key yet: %s", error)
+                logger.debug("cannot enable encryption yet: %s", error)
             await asyncio.sleep(_PAUSE_S)
         self._note(None)
 
@@ -102,7 +102,7 @@ async def check_members(statuses: StatusSource, key_id: int, timeout_s: float) -
     """Raise Refusal unless every member reports that it has the key."""
     name, nodes = f"{key_id:08x}", (await statuses.gather(timeout_s)).nodes
     if absent := ", ".join(node.node_id for node in nodes if not node.reachable):
-        problem = f"no answer from {absent}: start the node, or remove it from the cluster"
+        problem = f"no response from {absent}: start the node, or remove it from the cluster"
         raise Refusal(Reason.BAD_REQUEST, f"every member needs key {name}; {problem}")
     if lacking := ", ".join(node.node_id for node in nodes if name not in node.key_ids):
         advice = "add it there, and wait until `quorumlog key ls` shows it"

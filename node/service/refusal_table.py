@@ -57,7 +57,7 @@ def refused_for(error: Exception) -> Refused:
         if isinstance(error, kind):
             return Refused(reason, str(error))
     logger.error("unexpected error in a call", exc_info=error)
-    return Refused(Reason.INTERNAL, f"{type(error).__name__} in the server; its log says more")
+    return Refused(Reason.INTERNAL, f"internal error ({type(error).__name__}); see the server's log")
 
 
 def failure_for(refused: Refused) -> service_pb2.Failure:

@@ -92,7 +92,11 @@ class ResponseBudget:
         deadline_s = loop.time() + self.write_timeout_s
         while not self._has_room(size):
             if loop.time() >= deadline_s:
-                raise Refusal(Reason.BUSY, f"{self.held_bytes} bytes of responses wait for their readers")
+                raise Refusal(
+                    Reason.BUSY,
+                    "the response buffer is full: clients have not "
+                    f"read {self.held_bytes} bytes; retry later",
+                )
             self._cut_oldest(loop.time() - _SHORT_S)
             await self._released.wait(self._released.count, _LOOK_AGAIN_S)
 
@@ -114,7 +118,10 @@ class ResponseBudget:
     def check_pace(self, late_s: float) -> None:
         """Raise Refusal (SLOW_READER) if the reader took a response after more than the write timeout."""
         if late_s > self.write_timeout_s:
-            raise Refusal(Reason.SLOW_READER, f"nothing was read for {late_s:.0f} s; go on where you stopped")
+            raise Refusal(
+                Reason.SLOW_READER,
+                f"the client read nothing for {late_s:.0f} s; resume from the last offset received",
+            )
 
     async def sweep(self) -> None:
         """Cut connections while too many responses are overdue. Runs until it is cancelled."""
@@ -130,7 +137,7 @@ class ResponseBudget:
         for slot in self._slots:
             if slot.since_s <= before_s and not slot.is_cut and slot.peer:
                 slot.is_cut = True
-                logger.warning("%s does not read its responses: its connection is cut", slot.peer)
+                logger.warning("disconnecting %s: it is not reading its responses", slot.peer)
                 # Looking through all descriptors takes milliseconds: not on the loop.
                 asyncio.get_running_loop().run_in_executor(None, self._cut, slot.peer)
                 return

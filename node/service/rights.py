@@ -112,7 +112,7 @@ def trusted_subscription(
         names += [each.name for each in topics if each.topic_id != group.settings.dead_letters] or [glob]
         globs.remove(glob)
     for name in filterfalse(is_trusted, names):
-        problem = f"it has a topic for dead letters, and its creator {group.creator} has no grant for {name}"
+        problem = f"it has a dead-letter topic, and its creator {group.creator} has no grant for {name}"
         raise Refusal(Reason.PERMISSION_DENIED, f"queue {group.name}: {problem}: use another queue")
     return list(dict.fromkeys(names)), globs
 
@@ -134,9 +134,11 @@ def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
         return
     if is_user_topic(machine.topics.named(topic)):
         if caller.identity == AUDITOR:  # of a node that lags, and does not know the topic yet
-            raise Refusal(Reason.PERMISSION_DENIED, f"topic {topic}: a user topic takes no audit events")
+            raise Refusal(
+                Reason.PERMISSION_DENIED, f"topic {topic}: cannot write audit events to a user topic"
+            )
     elif caller.identity != AUDITOR:
-        why = "only nodes write and change this topic; see the setting logging.audit_topic_bytes"
+        why = "only nodes can write to or change this topic; see the setting logging.audit_topic_bytes"
         audit("denied", is_denied=True, caller=str(caller.identity or ""), name=topic, why=why)
         raise Refusal(Reason.PERMISSION_DENIED, f"topic {topic}: {why}")
 

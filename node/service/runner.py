@@ -101,10 +101,13 @@ class CallRunner:
         if not (self.is_open or while_stopping):
             raise shutting_down()
         if cluster not in (None, self._cluster):
-            problem = f"cluster: expected {cluster!r}, this is {self._cluster!r}"
+            problem = f"cluster: expected {cluster!r}, but this node belongs to {self._cluster!r}"
             raise Refusal(Reason.WRONG_CLUSTER, problem, cluster=self._cluster)
         if cluster_id is not None and self._machine.birth_id not in (b"", cluster_id):
-            problem = f"this is another cluster, {self._cluster!r}, than the one that the client has reached"
+            problem = (
+                f"this node belongs to a different cluster named {self._cluster!r} than the one the "
+                "client first reached"
+            )
             raise Refusal(Reason.WRONG_CLUSTER, problem, cluster=self._cluster)
 
     def leader(self) -> tuple[str, str] | None:

@@ -101,7 +101,7 @@ class SettingsService:
             key=SYNC,
             value=policy,
             source="the cluster",
-            help="when nodes sync: always (before a record is acknowledged), interval or os",
+            help="when nodes fsync: always (before a record is acknowledged), interval or os",
             replicated=True,
         )
         return service_pb2.DescribeSettingsResponse(
@@ -154,9 +154,9 @@ class SettingsService:
             raise Refusal(Reason.BAD_REQUEST, f"{key}: {error}, got {value[:64]!r}") from error
         shared = [SYNC, *LIMITS, GROUP_EXPIRY]
         if key in SETTINGS:
-            problem = f"{key}: each node has its own, in its configuration; shared are {', '.join(shared)}"
+            problem = f"{key} is a per-node setting; the cluster-wide settings are {', '.join(shared)}"
         else:
-            problem = f"there is no setting {key[:64]!r}; the cluster's settings are {', '.join(shared)}"
+            problem = f"unknown setting {key[:64]!r}; the cluster-wide settings are {', '.join(shared)}"
         raise Refusal(Reason.BAD_REQUEST, problem)
 
     def _limit(self, key: str, value: str) -> int | None:

@@ -67,7 +67,7 @@ class Throttle:
             if asyncio.get_running_loop().time() + left_s > began_s + _WAIT_S:
                 limit, pattern = self._limit(owner, kind)
                 self.refused[pattern, kind] += 1
-                raise Refusal(Reason.BUSY, f"{owner} is beyond its quota of {limit} {_UNITS[kind]} a second")
+                raise Refusal(Reason.BUSY, f"{owner} exceeded its quota of {limit} {_UNITS[kind]} per second")
             await asyncio.sleep(left_s)
         return self._held(owner, kind, began_s)
 

@@ -76,7 +76,7 @@ class TopicService:
 
         def change(topic: Topic) -> entry_pb2.Operation:
             if topic.name == AUDIT_TOPIC and request.settings.retention_bytes:
-                problem = "a size limit would mark it as the topic of audit events; use another limit"
+                problem = "a size limit would mark it as the audit topic; use another limit"
                 raise Refusal(Reason.BAD_REQUEST, f"topic {topic.name}: retention_bytes: {problem}")
             if request.undo_compaction:
                 undone = entry_pb2.SettleArchive(topic_id=topic.topic_id, undo=True)
@@ -159,7 +159,9 @@ class TopicService:
         call.caller.require(name)
         require_changeable(call.caller, self._machine, name)
         if name.startswith(PREFIX):
-            raise Refusal(Reason.BAD_NAME, f"topic name: {PREFIX}* is kept for the delayed jobs of queues")
+            raise Refusal(
+                Reason.BAD_NAME, f"topic name: {PREFIX}* is reserved for the delayed jobs of queues"
+            )
 
         async def apply(left_s: float) -> bytes:
             topic = self._reader.topic(name)
@@ -298,7 +300,7 @@ def check_creation(request: service_pb2.CreateTopicRequest) -> None:
     if bad_name is not None:
         raise Refusal.of(bad_name)
     if request.name.startswith(PREFIX):
-        raise Refusal(Reason.BAD_NAME, f"topic name: {PREFIX}* is kept for the delayed jobs of queues")
+        raise Refusal(Reason.BAD_NAME, f"topic name: {PREFIX}* is reserved for the delayed jobs of queues")
     if not 1 <= request.partitions <= MAX_PARTITIONS_PER_TOPIC:
         problem = f"partitions: expected 1 to {MAX_PARTITIONS_PER_TOPIC}, got {request.partitions}"
         raise Refusal(Reason.BAD_REQUEST, problem)

@@ -100,11 +100,11 @@ class UpgradeService:
         self._check_present(levels)
         older = sorted(name for name, known in levels.items() if known < level)
         if older:
-            problem = f"feature level {level}: {', '.join(older)} would stop there"
+            problem = f"feature level {level} is not supported by {', '.join(older)}"
             raise Refusal(Reason.UNSUPPORTED, f"{problem}: install a newer quorumlog on each first")
 
     def _check_present(self, levels: dict[str, int]) -> None:
         absent = sorted(name for name, known in levels.items() if not known)
         if absent:
-            problem = f"feature level: {', '.join(absent)} may run an older version, and cannot be asked"
+            problem = f"feature level: cannot check the version of {', '.join(absent)}"
             raise Refusal(Reason.UNSUPPORTED, f"{problem}: start the node, or remove it from the cluster")

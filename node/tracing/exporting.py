@@ -43,15 +43,20 @@ def export_spans(node_id: str, environment: Mapping[str, str]) -> Exporting | No
         return None
     protocol = next((environment[name] for name in _PROTOCOLS if environment.get(name)), "grpc")
     if protocol != "grpc":
-        logger.warning("no traces: nodes send them by grpc, and the environment asks for %r", protocol)
+        logger.warning(
+            "tracing is off: nodes export only with grpc, but the environment specifies %r", protocol
+        )
         return None
     try:
         provider = _provider(node_id)
     except ImportError:
-        logger.warning('no traces: %s is set, but this needs: pip install "quorumlog[otel]"', endpoint)
+        logger.warning(
+            'tracing is off: %s is set, but OpenTelemetry is missing; run: pip install "quorumlog[otel]"',
+            endpoint,
+        )
         return None
     except Exception as error:  # noqa: BLE001 - whatever OpenTelemetry says to its variables: the node serves
-        logger.warning("no traces: OpenTelemetry refuses the environment: %s", error)
+        logger.warning("tracing is off: invalid OpenTelemetry environment variables: %s", error)
         return None
     logger.info("sending traces to %s", environment[endpoint])
     return Exporting(provider)

@@ -335,7 +335,7 @@ def test_consumers_who_never_read_cost_a_bounded_amount(plain: Abused) -> None:
             assert time.monotonic() - begun < 10 * UNIT_S
         eventually(
             lambda: (
-                "does not read its responses: its connection is cut" in plain.cluster[plain.leader].log_text()
+                "it is not reading its responses" in plain.cluster[plain.leader].log_text()
             ),
             "those who hold most are cut",
         )

@@ -203,12 +203,12 @@ def test_what_this_build_does_not_know_stops_the_node(node: MachineOnLog) -> Non
 
 
 def test_an_unknown_operation_stops_the_node(node: MachineOnLog) -> None:
-    with pytest.raises(UnknownEntry, match="an operation that this build does not know"):
+    with pytest.raises(UnknownEntry, match="unknown operation"):
         node.one(((entry_pb2.Operation(),), ()))
 
 
 def test_an_operation_beside_others_stops_the_node(node: MachineOnLog) -> None:
-    with pytest.raises(UnknownEntry, match="cannot be in one command: CreateTopic, Append"):
+    with pytest.raises(UnknownEntry, match="cannot be combined in one command: CreateTopic, Append"):
         node.one(together(create("a"), append(1)))
 
 

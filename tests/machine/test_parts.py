@@ -102,7 +102,7 @@ def count(topic_id: int) -> Operations:
 
 @pytest.mark.usefixtures("more_operations")
 def test_an_operation_without_a_part_stops_the_node(tmp_path: Path) -> None:
-    with machine_on_log(tmp_path) as node, pytest.raises(UnknownEntry, match="does not know"):
+    with machine_on_log(tmp_path) as node, pytest.raises(UnknownEntry, match="unknown operation"):
         node.one(count(1))
 
 

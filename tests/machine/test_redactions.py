@@ -46,14 +46,14 @@ def test_only_records_that_are_there_are_redacted(
     assert "topic" in refusal(node, redact(0, 0, topic_id=9))
     monkeypatch.setattr(redactions, "MAX_OFFSETS", 2)
     node.one(redact(0, 1, 2))
-    assert "2 redacted records still wait" in refusal(node, redact(0, 3))
+    assert "2 redacted records await erasure" in refusal(node, redact(0, 3))
 
 
 def test_they_are_done_when_the_log_begins_behind_them(node: MachineOnLog) -> None:
-    assert "still there" in refusal(node, redact(0, done=True))
+    assert "not erased yet" in refusal(node, redact(0, done=True))
     node.one(redact(0, 1))
     at = node.machine.applied_index
-    assert "still there" in refusal(node, redact(0, done=True))
+    assert "not erased yet" in refusal(node, redact(0, done=True))
     node.machine.redactions.log_starts_at(at)
     assert not node.machine.redactions.is_done(TOPIC, at)
     node.machine.redactions.log_starts_at(at + 1)
@@ -66,7 +66,7 @@ def test_a_deleted_topic_is_noted_until_the_log_begins_behind_it(node: MachineOn
     node.machine.parts[FeatureLevel].level = 3
     node.one(redact(0, 1))
     node.one(delete(TOPIC))
-    assert found.count == 1, "its bytes are still there"
+    assert found.count == 1, "its bytes are not erased yet"
     first, first_ms = found.deleted_before, found.deleted_ms
     assert first == node.machine.applied_index
     assert first_ms > 0
@@ -122,8 +122,8 @@ def test_the_oldest_round_is_done_while_more_arrive(node, rewrites_first):
     found.load(entry_pb2.StateSnapshot.FromString(node.machine.snapshot()))()
     assert found.topics == before
     found.log_starts_at(first + 2)
-    assert "still there" in refusal(node, finish(first + 1))
-    assert "still there" in refusal(node, finish(0))
+    assert "not erased yet" in refusal(node, finish(first + 1))
+    assert "not erased yet" in refusal(node, finish(0))
     node.one(finish(first))
     assert (found.hidden(TOPIC, 0), found.hidden(TOPIC, 1)) == ((1,) if rewrites_first else (), (2,))
     assert found.topics[TOPIC].changes_key != rewrites_first

@@ -131,7 +131,7 @@ def test_another_transaction_never_gets_the_result_of_a_used_number(node: Machin
     other = node.one(together(transaction(1, digest=2), append(2, producer=(1, 0, 0))))
     assert isinstance(other, Refused)
     assert other.reason is Reason.BAD_REQUEST
-    assert "was another one" in other.message
+    assert "was committed with different content" in other.message
     assert ends(node) == [1, 0, 0]
 
 

@@ -510,7 +510,7 @@ async def test_grants_end_at_their_producers(
         for name in ("shop-1", "shop-2"):
             async with shop.outbox(name):
                 pass
-        with pytest.raises(PermissionDenied, match="'relay': the grant's `producers` do not name it"):
+        with pytest.raises(PermissionDenied, match="'relay': the grant's `producers` do not include it"):
             async with shop.outbox("relay"):
                 pass
         with pytest.raises(PermissionDenied, match="belongs to another identity"):
@@ -529,11 +529,11 @@ async def test_quotas_limit_groups_and_their_members(
         (quota,) = await admin.list_quotas()
         assert (quota.max_groups, quota.max_members, quota.requests_per_s) == (2, 1, 0)
         async with shop.consumer("own-a", group="shop-1"):
-            with pytest.raises(InvalidRequest, match="has 1 consumers in groups, as many as the quota"):
+            with pytest.raises(InvalidRequest, match="has 1 consumers in groups, the maximum that the quota"):
                 await shop.consumer("own-a", group="shop-1").start()
         async with shop.consumer("own-a", group="shop-2"):
             pass
-        with pytest.raises(InvalidRequest, match="shop has 2 consumer groups, as many as the quota of sh"):
+        with pytest.raises(InvalidRequest, match="shop has 2 consumer groups, the maximum that the quota of sh"):
             await shop.consumer("own-a", group="shop-3").start()
         await admin.consumer("own-a", group="another").start()
 

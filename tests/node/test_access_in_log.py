@@ -54,7 +54,7 @@ async def test_with_the_first_grant_the_rest_is_denied(
     await ops.create_topic("orders")
     async with AsyncClient(node.address, tls=authority.client("shop-1")) as shop:
         await shop.describe_topic("orders")
-        with pytest.raises(InvalidRequest, match="then ops could not change access any more"):
+        with pytest.raises(InvalidRequest, match="ops would lose the permission to manage access"):
             await ops.grant("shop-*", ["produce"])
         for_ops = await ops.grant("ops", ["admin"])
         with pytest.raises(PermissionDenied):
@@ -73,7 +73,7 @@ async def test_with_the_first_grant_the_rest_is_denied(
         await ops.revoke(for_shops)
         with pytest.raises(PermissionDenied):
             await shop.describe_topic("orders")
-        with pytest.raises(InvalidRequest, match="there is no grant"):
+        with pytest.raises(InvalidRequest, match=r"grant \d+ does not exist"):
             await ops.revoke(for_shops)
         with pytest.raises(PermissionDenied):
             await shop.grant("shop-1", ["admin"])
@@ -102,7 +102,7 @@ async def test_a_node_that_does_not_know_the_log_s_grants_yet_serves_no_one(
     grants = Grants(None)
     grants.follow(node.node._parts.raft_group)
     monkeypatch.setattr(node.engine, "leader_id", None)
-    with pytest.raises(Refusal, match="does not know yet"):
+    with pytest.raises(Refusal, match="has not loaded the grants yet"):
         grants.of(Identity("ops"))
     viewers = Viewers("test", grants, tls=True)
     assert viewers.of("GET /metrics", certificate_of(authority, "ops"), "peer") is UNKNOWN
@@ -132,7 +132,7 @@ async def test_a_role_changes_for_all_whose_grants_name_it(
     with pytest.raises(InvalidRequest, match="role: expected produce, consume, admin, redact, got 'shop'"):
         await ops.grant("shop-*", ["shop"])
     await ops.set_role("shop", ["produce"], topics=["orders"])
-    with pytest.raises(InvalidRequest, match="it has topics, groups and producers of its own"):
+    with pytest.raises(InvalidRequest, match="defines its own topics, groups and producers"):
         await ops.grant("shop-*", ["shop"], topics=["a"])
     grant = await ops.grant("shop-*", ["shop", "redact"])
     async with AsyncClient(node.address, tls=authority.client("shop-1")) as shop:
@@ -146,7 +146,7 @@ async def test_a_role_changes_for_all_whose_grants_name_it(
         await ops.delete_role("shop")
     await ops.revoke(grant)
     await ops.delete_role("shop")
-    with pytest.raises(InvalidRequest, match="there is no role 'shop'"):
+    with pytest.raises(InvalidRequest, match="role 'shop' does not exist"):
         await ops.delete_role("shop")
 
 
@@ -194,7 +194,7 @@ async def test_without_tls_no_one_is_asked(start_node: StartNode) -> None:
         await client.grant("ops", ["admin"])
         found = await client.check_access("admin", client="anyone")
         assert found.allowed
-        assert "without TLS" in found.reason
+        assert "TLS is off" in found.reason
         assert (await client.check_access()).client == ""
 
 

@@ -169,7 +169,7 @@ async def test_bad_limits_are_named(start_node: StartNode, limits: dict[str, obj
 async def test_topics_of_delayed_jobs_are_not_for_callers(start_node: StartNode) -> None:
     node = await start_node()
     async with AsyncClient(node.address) as client:
-        with pytest.raises(InvalidRequest, match="kept for the delayed jobs"):
+        with pytest.raises(InvalidRequest, match="reserved for the delayed jobs"):
             await client.alter_topic("_later.5", retention="1d")
 
 

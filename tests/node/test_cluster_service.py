@@ -104,8 +104,8 @@ async def test_the_cluster_s_limit_of_the_log_counts_until_it_is_taken_back(
         ("log.retention_age", "10ms", "at least 1s, or none"),
         ("log.retention_bytes", "1", "at least log.segment_bytes (64MiB), or none"),
         ("log.replay_bytes", "none", "log.replay_bytes: expected a size"),
-        ("log.scrub_mb_per_s", "1", "each node has its own, in its configuration; shared are log.sync"),
-        ("log.retention", "7d", "there is no setting 'log.retention'; the cluster's settings are log.sync"),
+        ("log.scrub_mb_per_s", "1", "is a per-node setting; the cluster-wide settings are log.sync"),
+        ("log.retention", "7d", "unknown setting 'log.retention'; the cluster-wide settings are log.sync"),
     ],
 )
 async def test_a_wrong_setting_is_refused(node: LocalNode, key: str, value: str, said: str) -> None:

@@ -199,13 +199,13 @@ async def test_a_compaction_is_undone(node: LocalNode, client: AsyncClient) -> N
     assert (again.cleanup, again.archived) == ("delete", None)
     for partition in range(2):
         assert await read(client, partition) == dict(enumerate(sent[partition]))
-    with pytest.raises(InvalidRequest, match="no compaction that can be undone"):
+    with pytest.raises(InvalidRequest, match="no compaction to undo"):
         await client.undo_compaction("users")
 
 
 async def test_more_partitions_of_a_compacted_topic_must_be_forced(client: AsyncClient) -> None:
     await client.create_topic("users", 2, cleanup="compact")
-    with pytest.raises(InvalidRequest, match="may get another partition"):
+    with pytest.raises(InvalidRequest, match="may change partition"):
         await client.add_partitions("users", 3)
     assert len((await client.add_partitions("users", 3, force=True)).partitions) == 3
 
@@ -288,7 +288,7 @@ async def test_what_is_redacted_does_not_come_back_when_a_compaction_is_undone(
     await until(lambda: any(topic.before is not None for topic in machine.archives.topics.values()))
     node.node._parts.services.duties.stop()
     await client.redact("users", 0, 19)
-    with pytest.raises(InvalidRequest, match="no compaction that can be undone"):
+    with pytest.raises(InvalidRequest, match="no compaction to undo"):
         await client.undo_compaction("users")
     assert b"ada" not in {key for key, _ in (await read(client, 0)).values()}
 

@@ -93,7 +93,7 @@ def test_the_dns_has_names_for_members(
 
 
 def test_a_node_without_a_number_is_no_pod(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"names that fit this node \(first\), as they fit quorumlog-0"):
+    with pytest.raises(ConfigError, match=r"names that match this node's id \(first\), as they would match quorumlog-0"):
         load(tmp_path, 'node_id = "first"\ndata = "x"\npeers = "dns:pods:9651"\n')
 
 
@@ -113,13 +113,13 @@ def test_a_pod_that_joins_later_is_none_of_the_first_members(tmp_path: Path) -> 
     ],
 )
 def test_an_unknown_key_is_refused_and_the_nearest_named(tmp_path: Path, line: str, nearest_key: str) -> None:
-    with pytest.raises(ConfigError, match=f"unknown key; the nearest is {nearest_key}$") as caught:
+    with pytest.raises(ConfigError, match=f"unknown key; did you mean {nearest_key}[?]$") as caught:
         load(tmp_path, line + "\n" + MINIMAL)
     assert caught.value.source == str(tmp_path / "node.toml")
 
 
 def test_an_unknown_section_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"rfat.heartbeat: unknown key; the nearest is raft.heartbeat"):
+    with pytest.raises(ConfigError, match=r"rfat.heartbeat: unknown key; did you mean raft.heartbeat"):
         load(tmp_path, MINIMAL + '[rfat]\nheartbeat = "1s"\n')
     with pytest.raises(ConfigError, match=r"rfat: unknown key"):
         load(tmp_path, MINIMAL + "[rfat]\n")
@@ -175,9 +175,9 @@ def test_variables_of_other_programs_are_left_alone(tmp_path: Path) -> None:
         ('peers = "dns:n{1..3}:0"', "peers: expected names such as dns:"),
         ('peers = "dns:n{1..x}:9651"', "peers: expected names such as dns:"),
         ('peers = "dns::9651"', "peers: expected names such as dns:"),
-        ('peers = "dns:n{3..1}:9651"', "a range that rises"),
-        ('peers = "dns:n{1..999999999}:9651"', "a range that rises, of at most 32 members"),
-        ('peers = "dns:log{1..3}:9651"', r"names that fit this node \(n1\), as they fit log1"),
+        ('peers = "dns:n{3..1}:9651"', "an ascending range"),
+        ('peers = "dns:n{1..999999999}:9651"', "an ascending range of at most 32 members"),
+        ('peers = "dns:log{1..3}:9651"', r"names that match this node's id \(n1\), as they would match log1"),
         ('peers = "dns:n{1..3}:9651"\npeer.advertised = "n1:1"', "the address of this node in peers"),
         (
             'peers = ["n1=10.0.0.1:1"]\npeer.advertised = "10.0.0.2:1"',
@@ -187,7 +187,7 @@ def test_variables_of_other_programs_are_left_alone(tmp_path: Path) -> None:
         ('cluster = ""', "cluster: expected 1 to 64 letters"),
         ('logging.level = "loud"', "logging.level: expected debug or info or warning or error"),
         ('tls.key = "key.pem"', "tls.certificate: must be set: mutual TLS needs all three files"),
-        ('tls.key = "a"\ntls.certificate = "b"\ntls.authority = "c"', "expected a file that exists"),
+        ('tls.key = "a"\ntls.certificate = "b"\ntls.authority = "c"', "expected an existing file"),
     ],
 )
 def test_what_does_not_fit_is_refused_with_expected_and_actual(

@@ -185,12 +185,12 @@ def test_the_command_says_what_it_risks_and_notes_why(
     assert not (source / "accepted").exists()
     shutil.copytree(source, tmp_path / "moved")
     assert accept.main([str(tmp_path / "moved"), "--because", "a new\ndisk"]) == 0
-    assert "has forgotten its acknowledgements" in capsys.readouterr().out
+    assert "has lost the acknowledgements" in capsys.readouterr().out
     assert " a new disk (term is inode" in (tmp_path / "moved" / "accepted").read_text()
     start(tmp_path / "moved")[0].close()
     log, _ = start(tmp_path / "moved")
     assert accept.main([str(tmp_path / "moved"), "--because", "it runs"]) == 1
-    assert "has it open" in capsys.readouterr().err
+    assert "in use by a running node" in capsys.readouterr().err
     log.close()
     assert accept.main([str(tmp_path / "nowhere"), "--because", "it is not there"]) == 1
 
@@ -259,7 +259,7 @@ class TestStamps:
 
     def test_a_file_system_that_may_invent_inodes_is_not_asked(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr("quorumlog.storage.stamp.FILE_SYSTEMS", {})
-        assert "not known to keep inodes" in why_copies_go_unnoticed("/")
+        assert "may not preserve inode numbers" in why_copies_go_unnoticed("/")
         descriptor = os.open("/", os.O_RDONLY)
         assert stamp_of(descriptor) == NO_STAMP
         os.close(descriptor)

@@ -250,7 +250,7 @@ async def test_a_broken_key_file_leaves_the_keys_in_force(
     node: LocalNode, keys: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     write_keys(Path(keys))
-    await until(lambda: "keeps its present keys" in caplog.text)
+    await until(lambda: "keeping the current keys" in caplog.text)
     await produce(node, SECRET)
     assert SECRET not in (await fetch(node, as_stored=True)).body
 
@@ -266,7 +266,7 @@ async def test_keys_come_from_a_command_that_is_not_shown(start_node: StartNode,
     ("settings", "problem"),
     [
         ({KeyFile.setting: "/nowhere"}, "No such file"),
-        ({KeyFile.setting: "/dev/null"}, "there is no key"),
+        ({KeyFile.setting: "/dev/null"}, "no key found"),
         ({KeyFile.setting: "/dev/zero"}, "at most"),
         ({KeyCommand.setting: "exit 3"}, "code 3"),
         ({KeyCommand.setting: "echo nonsense"}, "line 1"),
@@ -280,5 +280,5 @@ def test_a_log_does_not_open_with_bad_keys(tmp_path: Path, settings: dict[str, s
 
 async def test_a_command_that_hangs_ends_with_its_children(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_source, "COMMAND_S_MAX", 0.1)
-    with pytest.raises(BadKeys, match="did not end"):
+    with pytest.raises(BadKeys, match="timed out"):
         await KeyCommand("sleep 1000 | cat").load()

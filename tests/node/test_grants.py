@@ -58,7 +58,7 @@ def test_grants_of_one_client_add_up(tmp_path: Path) -> None:
         ('[[grant]]\nclients = ["a"]\nroles = ["admin"]\ntopic = ["a"]', "unknown key 'topic'"),
         ('[[grant]]\nclients = ["a"]\nroles = ["admin"]\ntopics = []', "topics: expected a list"),
         ('[[grant]]\nclients = ["a"]\nroles = ["admin"]\ntopics = ["a[b]"]', "topics: expected letters"),
-        ('[[grant]]\nclients = [1]\nroles = ["admin"]', "clients: expected a list of texts"),
+        ('[[grant]]\nclients = [1]\nroles = ["admin"]', "clients: expected a list of strings"),
     ],
 )
 def test_a_broken_table_is_refused(tmp_path: Path, text: str, problem: str) -> None:

@@ -53,7 +53,7 @@ def test_the_advertised_address_is_that_of_the_clients_where_every_interface_is_
     )
     assert config.http is not None
     assert config.http.advertised == Address("n1.example", 9652)
-    with pytest.raises(ConfigError, match=r"http\.advertised: expected http\.listen beside it"):
+    with pytest.raises(ConfigError, match=r"http\.advertised: expected http\.listen to be set as well"):
         config_for(tmp_path, http__advertised="n1.example:9652")
 
 
@@ -93,7 +93,7 @@ async def test_without_a_leader_a_node_is_alive_and_not_ready(start_node: StartN
     excluded = await get(address(node), "/readyz?verbose&exclude=leader&exclude=beauty")
     assert excluded.status == 200
     assert "[+]leader excluded: ok\n" in excluded.text
-    assert "warn: there is no such check to exclude: beauty\n" in excluded.text
+    assert "warn: cannot exclude unknown checks: beauty\n" in excluded.text
 
 
 async def failing(node: LocalNode) -> list[str]:

@@ -94,7 +94,7 @@ async def test_elections_alarms_and_members_are_events(node: LocalNode) -> None:
     node.engine.lower("DISK_FULL", "")
     await node.http._history.sample(5)
     node.engine.lose_leader()
-    assert await told(node, "election") == ["n1 leads in term 2", "Lost the leader, n1"]
+    assert await told(node, "election") == ["n1 became leader in term 2", "Lost the leader, n1"]
     assert await told(node, "alarm") == ["DISK_FULL raised on n1", "DISK_FULL cleared on n1"]
     assert await told(node, "member") == ["n1 started", "n2 joined as a voter", "n2 was removed"]
 

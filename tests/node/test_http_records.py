@@ -155,7 +155,7 @@ async def test_large_and_undecodable_batches_do_not_end_a_search(node: LocalNode
 
 async def test_bad_and_surplus_searches_are_refused(node: LocalNode, monkeypatch: pytest.MonkeyPatch) -> None:
     await node.create("users", record_views.PARTITIONS_MAX + 1)
-    assert "choose one" in (await step(node)).text
+    assert "select one" in (await step(node)).text
     bad = {"offset": -1, "time_ms": 2**64, "order": "up", "cursor": "", "json": "a >", "key": "k" * 501}
     for name, value in bad.items():
         answer = await step(node, partition=0, **{name: value})
@@ -198,4 +198,4 @@ async def test_a_search_counts_against_quotas_though_nothing_matches(node, clien
     assert (await step(node, key="none")).status == 200
     refused = await step(node, key="none")
     assert refused.status != 200
-    assert "beyond its quota" in refused.text
+    assert "exceeded its quota" in refused.text

@@ -126,8 +126,8 @@ async def test_batches_that_are_too_large_are_only_said_to_be_there(web: LocalNo
         large = (await following())[1]["records"]
         rest = (await following())[1]["records"]
     assert [record["offset"] for record in large + rest] == [0, 2, 4]
-    assert "2 records in 12000" in large[0]["note"]
-    assert rest[0]["note"].startswith("2 records that are not shown: ")
+    assert "a batch of 2 records and 12000" in large[0]["note"]
+    assert rest[0]["note"].startswith("2 records cannot be shown: ")
     assert rest[1]["value"]["text"] == "small"
 
 

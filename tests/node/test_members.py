@@ -51,7 +51,7 @@ async def test_a_node_that_is_not_there_is_not_added(pair: Pair, looked_for: lis
     request = service_pb2.AddMemberRequest(node_id="n3", peer_address="h:1")
     _, reason, message = await refusal(follower.cluster.AddMember(request, timeout=TIMEOUT_S))
     assert reason == "MEMBERSHIP_REFUSED"
-    assert "the leader does not reach it at h:1: connection refused; start it first" in message
+    assert "the leader cannot reach it at h:1: connection refused; start it first" in message
     assert list(leader.engine.members) == ["n1", "n2"]
 
 
@@ -216,7 +216,7 @@ async def test_a_name_that_no_member_has_is_not_taken_for_an_answer(pair: Pair) 
         assert await refusal(call) == (
             grpc.StatusCode.NOT_FOUND,
             "UNKNOWN_NODE",
-            "'n9' is no member; members are n1, n2",
+            "'n9' is not a member; members are n1, n2",
         )
 
 

@@ -33,6 +33,6 @@ async def test_a_directory_that_others_may_read_is_warned_of(
     os.chmod(data, 0o700 if is_shut else 0o755)
     os.chmod(data / "group-0", 0o755)
     node = await start_node()
-    assert ("other users of this machine may read the log" in caplog.text) == (not is_shut)
+    assert ("is readable by other users of this machine" in caplog.text) == (not is_shut)
     assert (f"chmod -R go= {data}" in caplog.text) == (not is_shut)
     await node.create("orders")

@@ -86,7 +86,7 @@ async def test_a_tenant_cannot_prepare_a_queue_to_collect_dead_letters(clients):
         await owner.queue("pay", group="payer").next_job()
     await owner.delete_group("payer")
     await owner.queue("pay", group="payer").send(b"private", delay="1h")
-    with pytest.raises(PermissionDenied, match="the topics that the queue may get"):
+    with pytest.raises(PermissionDenied, match="the topics that the queue may subscribe to"):
         await tenant.configure_group("payer", dead_letters="own")
 
 

@@ -124,7 +124,7 @@ async def test_who_waits_for_room_gets_it_from_those_who_do_not_read(
     budget = budget_of(node)
     budget.write_timeout_s = 20.0
     with contextlib.closing(await stuck(node, method, 10)) as connection:
-        await until_soon(lambda: "its connection is cut" in caplog.text)
+        await until_soon(lambda: "it is not reading its responses" in caplog.text)
         assert budget.held_bytes <= 550_000
         assert (await node.fetch("orders", 0)).batches
         assert await asyncio.to_thread(connection.read_until, raw_http2.GOAWAY) is None
@@ -166,7 +166,7 @@ async def test_a_connection_that_is_slow_to_close_costs_no_other(monkeypatch):
 async def test_without_anybody_to_cut_room_is_waited_for_and_then_refused() -> None:
     budget = ResponseBudget(0.05, lambda peer: pytest.fail(peer))
     slot = budget.hold(module.BYTES)
-    with pytest.raises(Refusal, match="wait for their readers"):
+    with pytest.raises(Refusal, match="the response buffer is full"):
         await budget.reserve(1)
     asyncio.get_running_loop().call_later(0.01, slot.release)
     budget.write_timeout_s = 20.0

@@ -206,7 +206,7 @@ async def test_a_reader_at_the_tail_of_a_log_that_starts_over_goes_elsewhere(sta
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await read
         assert caught.value.code() is grpc.StatusCode.UNAVAILABLE
-        assert "not here yet: ask another node" in str(caught.value.details())
+        assert "yet; retry on another node" in str(caught.value.details())
     for frame in leader.engine.entries[base - 1 :]:
         follower.receive(frame)
     assert (await node.fetch("orders", 29)).high_watermark == 30

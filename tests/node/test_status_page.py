@@ -118,7 +118,7 @@ async def test_every_view(visit: Visit, pair: tuple[LocalNode, LocalNode], size:
     async with AsyncClient(leader.address) as client:
         await client.commit_offsets(NASTY, {("orders", 0): 1})
     tab = await visit(leader, size=size)
-    await tab.shows("healthy", "/ test", "orders", NASTY, "n1 leads in term 2", "Mean latency")
+    await tab.shows("healthy", "/ test", "orders", NASTY, "n1 became leader in term 2", "Mean latency")
     assert await tab.ask("document.documentElement.dataset.theme") == ("dark" if size[0] < 600 else "light")
     await tab.is_sound("overview")
     await tab.click("td a", "orders")

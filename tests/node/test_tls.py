@@ -24,7 +24,7 @@ def test_files_that_are_no_certificates_are_refused(tmp_path: Path) -> None:
     files = [tmp_path / name for name in ("certificate.pem", "key.pem", "authority.pem")]
     for file in files:
         file.write_text("not a certificate\n")
-    with pytest.raises(ConfigError, match="expected PEM files that belong together"):
+    with pytest.raises(ConfigError, match="expected matching PEM files"):
         Certificates(TlsConfig(*files), "test", "n1")
     files[0].unlink()
     with pytest.raises(ConfigError, match=r"certificate\.pem"):
@@ -33,13 +33,13 @@ def test_files_that_are_no_certificates_are_refused(tmp_path: Path) -> None:
 
 def test_a_key_of_another_certificate_is_refused(authority: TestAuthority) -> None:
     one, another = authority.node("n1"), authority.node("n2")
-    with pytest.raises(ConfigError, match="belong together"):
+    with pytest.raises(ConfigError, match="matching PEM files"):
         Certificates(TlsConfig(one.certificate, another.key, one.authority), "test", "n1")
 
 
 @pytest.mark.parametrize(
     ("cluster", "node_id", "problem"),
-    [("test", "n2", "of node n1, not of node n2"), ("another", "n1", "of cluster 'test'")],
+    [("test", "n2", "to node n1, not to node n2"), ("another", "n1", "of cluster 'test'")],
 )
 def test_a_certificate_of_another_node_or_cluster_is_refused(
     authority: TestAuthority, cluster: str, node_id: str, problem: str
@@ -50,7 +50,7 @@ def test_a_certificate_of_another_node_or_cluster_is_refused(
 
 def test_a_clients_certificate_is_refused(authority: TestAuthority) -> None:
     client = authority.client("n1", ["admin"])
-    with pytest.raises(ConfigError, match="of n1, not of node n1"):
+    with pytest.raises(ConfigError, match="to n1, not to node n1"):
         Certificates(TlsConfig(Path(client.cert), Path(client.key), authority.file), "test", "n1")
 
 
@@ -58,7 +58,7 @@ def test_a_clients_certificate_is_refused(authority: TestAuthority) -> None:
 def test_a_certificate_that_is_not_valid_now_is_refused(authority: TestAuthority, now: dt.datetime) -> None:
     """Row 59: no peer would accept it, so the node reports it at the start."""
     authority.node("n1", now=now)
-    with pytest.raises(ConfigError, match="which is not now"):
+    with pytest.raises(ConfigError, match="expired or not yet valid"):
         authority.certificates("n1")
 
 
@@ -73,7 +73,7 @@ def test_replaced_files_count_once_they_fit(
     assert certificates.current() is first
     shutil.copy(new.certificate, old.certificate)
     assert certificates.current() is first
-    assert "cannot be used; the old ones stay" in caplog.text
+    assert "keeping the previous ones" in caplog.text
     shutil.copy(new.key, old.key)
     second = certificates.current()
     assert second.certificate == new.certificate.read_bytes()

@@ -100,7 +100,7 @@ async def test_a_trace_of_a_batch_that_is_not_there_is_ignored(
         ({"OTEL_EXPORTER_OTLP_ENDPOINT": "http://c:4317", "OTEL_TRACES_EXPORTER": "none"}, ""),
         (
             {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://c:4318", "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf"},
-            "no traces: nodes send them by grpc, and the environment asks for 'http/protobuf'",
+            "tracing is off: nodes export only with grpc, but the environment specifies 'http/protobuf'",
         ),
     ],
 )
@@ -124,7 +124,7 @@ def test_a_variable_that_makes_no_sense_stops_no_node(
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_COMPRESSION", "much")
     assert export_spans("n1", {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://c:4317"}) is None
-    assert "no traces: OpenTelemetry refuses the environment: Invalid value" in caplog.text
+    assert "tracing is off: invalid OpenTelemetry environment variables: Invalid value" in caplog.text
 
 
 def test_a_given_instance_id_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:

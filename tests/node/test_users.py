@@ -204,7 +204,7 @@ async def test_passwords_are_off_unless_configured(
     with pytest.raises((OSError, EOFError)):
         await stranger.read()
     await stranger.close()
-    with pytest.raises(ConfigError, match="passwords travel only over TLS"):
+    with pytest.raises(ConfigError, match="passwords are sent only over TLS"):
         config_for(tmp_path, login__listen="127.0.0.1:0")
 
 
@@ -349,7 +349,7 @@ async def test_bad_users_are_refused(node: LocalNode, ops: AsyncClient, alice: T
         await ops.set_password("bob", "short")
     await ops.grant("alice", ["admin"])
     async with AsyncClient(login_address(node), tls=alice) as client:
-        with pytest.raises(InvalidRequest, match="cannot delete itself"):
+        with pytest.raises(InvalidRequest, match="cannot delete its own user"):
             await client.delete_user("alice")
     assert [(user.name, user.mechanisms) for user in await ops.list_users()] == [
         ("alice", tuple(scram.HASHES))

@@ -91,7 +91,7 @@ def test_a_whole_directory_passes_and_is_replayed(
     assert (report["segments"], report["last_index"]) == (5, 23)
     assert (report["views_replayed"], report["states_replayed"]) == (4, 4)
     assert main([str(directory)]) == 0
-    assert "nothing is damaged" in capsys.readouterr().out
+    assert "no corruption found" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
@@ -167,7 +167,7 @@ def test_a_damaged_segment_does_not_hide_the_later_ones(
     assert files == [log_file(directory, 6, "log").name, log_file(directory, 16, "view").name]
     assert report["states_replayed"] == 3
     assert main([str(directory)]) == 1
-    assert "2 damaged places" in capsys.readouterr().out
+    assert "2 corrupt locations" in capsys.readouterr().out
 
 
 def test_what_cannot_be_checked_says_why(
@@ -175,7 +175,7 @@ def test_what_cannot_be_checked_says_why(
 ) -> None:
     lock = OsFiles().lock(directory / "group-0" / "lock")
     assert lock is not None
-    assert "has it open" in str(verify(directory, capsys))
+    assert "in use by a running node" in str(verify(directory, capsys))
     lock.release()
     assert verify(tmp_path, capsys)[0] == 1
     (directory / "node-id").write_text("something else")

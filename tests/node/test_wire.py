@@ -216,7 +216,7 @@ async def test_a_reader_that_takes_nothing_is_told_and_others_get_room(
         slow.stop_reading()
         for number in range(200):  # more than the kernel takes
             slow.begin(number, Method.FETCH, service_pb2.FetchRequest(topic="orders"))
-    while "its connection is cut" not in caplog.text:  # noqa: ASYNC110 - no event says it
+    while "it is not reading its responses" not in caplog.text:  # noqa: ASYNC110 - no event says it
         await asyncio.sleep(0.01)
     assert node.wire.budget.held_bytes <= 550_000
     assert (await node.fetch("orders", 0)).batches

@@ -112,7 +112,7 @@ class History:
             try:
                 await self.sample(time.monotonic())
             except Exception:
-                logger.exception("a sample for the status page failed")
+                logger.exception("failed to sample statistics for the status page")
             await asyncio.sleep(STEP_S)
 
 

@@ -44,9 +44,9 @@ class NodeWatch:
         self._note_members()
         self._note_peers()
         if 0 < self._first_index < status.first_index:
-            self._events.add("cleaner", f"Dropped the segments before entry {status.first_index:,}")
+            self._events.add("cleaner", f"Deleted the segments before entry {status.first_index:,}")
         if self._cleaner.failures > self._failures:
-            self._events.add("cleaner", "A pass of the cleaner failed: see this node's log", "warn")
+            self._events.add("cleaner", "A cleaner pass failed; see this node's log", "warn")
         self._first_index, self._failures = status.first_index, self._cleaner.failures
 
     def _mean_ms(self, name: str, histogram: Histogram) -> float:
@@ -57,7 +57,7 @@ class NodeWatch:
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
         before, self._leader = self._leader, None if leader_id is None else (leader_id, term)
         if self._leader not in (None, before):
-            self._events.add("election", f"{leader_id} leads in term {term}", "good")
+            self._events.add("election", f"{leader_id} became leader in term {term}", "good")
         elif self._leader is None and before is not None:
             self._events.add("election", f"Lost the leader, {before[0]}", "warn")
 
@@ -85,4 +85,4 @@ class NodeWatch:
         for name in sorted(self._lost - before):
             self._events.add("member", f"Lost the connection to {name}", "warn")
         for name in sorted((before - self._lost) & peers.keys()):
-            self._events.add("member", f"Connected to {name} again", "good")
+            self._events.add("member", f"Reconnected to {name}", "good")

@@ -140,7 +140,7 @@ class TopicWatch:
         archived = self._machine.archives.topics.get(topic.topic_id)
         if archived is not None and now.archived_ms != before.archived_ms:
             was_compacted = topic.thinned_at == archived.raft_index and topic.settings.is_compacted
-            did = f"Compacted: {archived.records:,} older records stay" if was_compacted else "Archived"
+            did = f"Compacted: {archived.records:,} older records retained" if was_compacted else "Archived"
             self._events.add("cleaner", did, topic=topic.name)
         pairs = zip(now.counters, before.counters, strict=True)
         return Rates._make(max(0, new - old) / elapsed_s for new, old in pairs)

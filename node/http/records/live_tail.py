@@ -58,10 +58,10 @@ class LiveTails:
         `check` raises Refusal as soon as the records may be shown no longer. Raises Refusal.
         """
         if len(places) > MAX_PARTITIONS:
-            problem = f"more than {MAX_PARTITIONS} partitions: choose one"
+            problem = f"the topic has more than {MAX_PARTITIONS} partitions; select one"
             raise Refusal(Reason.BAD_REQUEST, problem)
         if self._count >= MAX_TAILS:
-            raise Refusal(Reason.BUSY, f"{self._count} live tails are open here")
+            raise Refusal(Reason.BUSY, f"too many live tails are open on this node ({self._count})")
         each = -(-last // len(places))
         positions = [
             max(place.partition.start_offset, place.partition.next_offset - each) for place in places
@@ -153,7 +153,7 @@ def _decoded(partition: int, message: bytes, first: int, count: int) -> tuple[li
         try:
             columns = decode_batch(header, batch.body, max_batch_bytes=_BATCH_BYTES)
         except BatchError as error:
-            note = f"{header.count} records that are not shown: {error}"
+            note = f"{header.count} records cannot be shown: {error}"
             records.append(_note(partition, base, batch.append_time_ms, note))
             behind = base + header.span
             continue
@@ -169,7 +169,7 @@ def _decoded(partition: int, message: bytes, first: int, count: int) -> tuple[li
 
 def _unread(place: Place, located: Located) -> Json:
     row = located[1]
-    note = f"{row.count} records in {row.body_size} bytes, too many to be shown here"
+    note = f"a batch of {row.count} records and {row.body_size} bytes is too large to show here"
     return _note(place.number, row.base_offset, row.append_time_ms, note)
 
 

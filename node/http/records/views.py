@@ -56,7 +56,9 @@ class RecordViews:
     async def _search(self, request: Request, viewer: Caller) -> Response:
         places = await self._places(request, viewer)
         if len(places) > PARTITIONS_MAX:
-            raise Refusal(Reason.BAD_REQUEST, f"more than {PARTITIONS_MAX} partitions: choose one")
+            raise Refusal(
+                Reason.BAD_REQUEST, f"the topic has more than {PARTITIONS_MAX} partitions; select one"
+            )
         backwards = query.choice(request, "order", ("newest", "oldest")) == "newest"
         wanted = RecordFilter(request.query_params)
         limit = min(query.number(request, "limit") or RECORDS_MAX, RECORDS_MAX)
@@ -104,7 +106,9 @@ class RecordViews:
         await self._throttle.allow(owner, ASKING, 1)
         await self._throttle.allow(owner, READING, 0)
         if self._scans >= SCANS_MAX:
-            raise Refusal(Reason.BUSY, f"{self._scans} searches are running on this node: try again")
+            raise Refusal(
+                Reason.BUSY, f"too many searches are running on this node ({self._scans}); try again"
+            )
         self._scans += 1
         try:
             await scan.run(walks)
@@ -127,7 +131,7 @@ class RecordViews:
         if (cursor := request.query_params.get("cursor")) is not None:
             topic_id, *positions = (query.as_number("cursor", each) for each in cursor.split("."))
             if topic_id != topic.topic_id or len(positions) != len(places):
-                raise Refusal(Reason.BAD_REQUEST, "cursor: the topic has changed: search again")
+                raise Refusal(Reason.BAD_REQUEST, "cursor: the topic has changed; start the search again")
             return positions
         offset, time_ms = query.number(request, "offset"), query.number(request, "time_ms")
         positions = [place.partition.next_offset if backwards else 0 for place in places]

@@ -63,7 +63,7 @@ class Cursor:
         if size < 0:
             return None if is_nullable else ""
         if size > _STRING_BYTES_MAX:
-            raise BadRequest(f"a string has at most {_STRING_BYTES_MAX} bytes, got {size}")
+            raise BadRequest(f"string: at most {_STRING_BYTES_MAX} bytes, got {size}")
         try:
             return self.data[self._skip(size) : self.at].decode()
         except UnicodeDecodeError:
@@ -98,7 +98,7 @@ class Cursor:
         self.elements += count
         if self.elements > self.elements_max or count > len(self.data) - self.at:
             raise BadRequest(
-                f"an array of {count} elements exceeds the frame, or {ELEMENTS_MAX} in a request"
+                f"an array of {count} elements exceeds the frame, or the limit of {ELEMENTS_MAX} per request"
             )
 
     def _skip(self, size: int) -> int:

@@ -29,7 +29,7 @@ async def sasl_authenticate(call: KafkaCall, request: Fields) -> Fields:
         sasl.has_failed = True
         return {
             "error_code": ErrorCode.illegal_sasl_state,
-            "error_message": "expected SaslHandshake first, and once",
+            "error_message": "expected exactly one SaslHandshake before SaslAuthenticate",
         }
     try:
         return {"auth_bytes": await sasl.step(request["auth_bytes"])}

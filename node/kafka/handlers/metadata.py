@@ -129,7 +129,10 @@ def _cluster(call: KafkaCall, request: Fields, view: View) -> Fields:
 async def describe_cluster(call: KafkaCall, request: Fields) -> Fields:
     """Describe the brokers."""
     if request.get("endpoint_type", _BROKERS) != _BROKERS:
-        return {"error_code": ErrorCode.mismatched_endpoint_type, "error_message": "there are only brokers"}
+        return {
+            "error_code": ErrorCode.mismatched_endpoint_type,
+            "error_message": "only broker endpoints are supported",
+        }
     await call.context.brokers.confirm()
     return _cluster(call, request, call.view)
 

@@ -40,7 +40,7 @@ from quorumlog.proto.methods import Method
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.raft.base.proposal import Committed
 
-NO_TRANSACTIONS: Final = "quorumlog does not serve Kafka transactions: do not set transactional.id"
+NO_TRANSACTIONS: Final = "quorumlog does not support Kafka transactions: do not set transactional.id"
 
 _QUICK_BATCHES: Final = 64  # that are checked without yielding to the event loop
 _CHECK_US: Final = 30

@@ -64,13 +64,17 @@ def _partitions(call: KafkaCall, topic: Fields) -> int:
     if assignments:
         if (count, factor) != (_DEFAULT, _DEFAULT):
             raise KafkaError(
-                ErrorCode.invalid_request, "give either assignments, or partitions and a replication factor"
+                ErrorCode.invalid_request,
+                "specify either assignments, or a partition count and a replication factor",
             )
         count = len(assignments)
         if {each["partition_index"] for each in assignments} != set(range(count)):
             raise KafkaError(ErrorCode.invalid_replica_assignment, f"expected partitions 0 to {count - 1}")
     elif factor < 1 and factor != _DEFAULT:
-        raise KafkaError(ErrorCode.invalid_replication_factor, f"expected -1, or 1 or more, got {factor}")
+        raise KafkaError(
+            ErrorCode.invalid_replication_factor,
+            f"replication factor: expected -1 or at least 1, got {factor}",
+        )
     elif count == _DEFAULT:
         count = call.context.kafka.default_partitions
     _check_count(count, 1)
@@ -130,7 +134,9 @@ async def create_partitions(call: KafkaCall, request: Fields) -> Fields:
                 ErrorCode.invalid_replica_assignment, "expected one assignment for each new partition"
             )
         if topic.settings.key_guards:
-            problem = f"topic {topic.name} has key guards: more partitions would move its keys"
+            problem = (
+                f"topic {topic.name} has key guards: adding partitions would move keys to other partitions"
+            )
             raise KafkaError(ErrorCode.invalid_request, problem)
         if not request["validate_only"]:
             growth = pb.AddPartitionsRequest(name=topic.name, partitions=count, force=True)

@@ -110,10 +110,10 @@ class Archives(Part):
             return unknown_id(change.topic_id)
         present = self.topics.get(change.topic_id)
         if change.newest_only and not topic.settings.is_compacted:
-            return Refused(Reason.BAD_REQUEST, f"{topic.name}: it is not compacted any more")
+            return Refused(Reason.BAD_REQUEST, f"{topic.name}: the topic is no longer compacted")
         replaces, next_base = (present.raft_index, present.next_base) if present is not None else (0, 1)
         if change.replaces != replaces:
-            return Refused(Reason.BAD_REQUEST, f"{topic.name}: its files changed in entry {replaces}")
+            return Refused(Reason.BAD_REQUEST, f"{topic.name}: its archive files changed in entry {replaces}")
         if not next_base <= change.next_base <= context.view.base:
             expected = f"{next_base} to {context.view.base}"
             return Refused(Reason.BAD_REQUEST, f"next base: expected {expected}, got {change.next_base}")
@@ -121,7 +121,10 @@ class Archives(Part):
             return Refused(Reason.BAD_REQUEST, f"{len(change.files)} files, {len(change.sizes)} sizes")
         others = self._file_count - len((present or NOT_ARCHIVED).files)
         if others + len(change.files) > MAX_FILES:
-            return table_full("archive_files", f"the archives hold {others} of at most {MAX_FILES} files")
+            return table_full(
+                "archive_files",
+                f"too many archive files: other topics have {others}, and the limit is {MAX_FILES}",
+            )
         return present
 
     def _archive(
@@ -168,7 +171,7 @@ class Archives(Part):
         if topic is None:
             return unknown_id(change.topic_id)
         if present is None or present.before is None:
-            return Refused(Reason.BAD_REQUEST, f"{topic.name}: there is no compaction that can be undone")
+            return Refused(Reason.BAD_REQUEST, f"{topic.name}: there is no compaction to undo")
         return present
 
     def _settle(

@@ -159,7 +159,9 @@ class Redactions(Part):
             return unknown_partition(topic, change.partition)
         archived = self._archives.topics.get(change.topic_id)
         if change.archived_at != (0 if archived is None else archived.raft_index):
-            problem = f"{topic.name}: its files have changed, perhaps older records are back: try again"
+            problem = (
+                f"{topic.name}: its archive files changed, which may have restored older records; try again"
+            )
             return Refused(Reason.BUSY, problem)
         partition, is_level_3 = topic.partitions[change.partition], self._level.level >= 3
         first = 0 if is_level_3 else partition.start_offset  # a trimmed record may still be on the disks
@@ -168,16 +170,14 @@ class Redactions(Part):
             expected = (
                 f"{first} to {partition.next_offset - 1}"
                 if first < partition.next_offset
-                else "none, it is empty"
+                else "none, because the partition is empty"
             )
             return Refused(
                 Reason.BAD_REQUEST, f"{place}: offsets: expected {expected}, got {[*change.offsets][:5]}"
             )
         # From level 3 on, the values of one key may go beyond the limit.
         if self.count + (1 if is_level_3 else len(change.offsets)) > MAX_OFFSETS:
-            problem = (
-                f"{self.count} redacted records still wait to leave the disks, at most {MAX_OFFSETS} may"
-            )
+            problem = f"{self.count} redacted records await erasure from disk; the limit is {MAX_OFFSETS}"
             return table_full("redactions", problem)
         return topic
 
@@ -189,7 +189,7 @@ class Redactions(Part):
                 change.topic_id, index
             ):
                 return None
-        problem = f"topic id {change.topic_id}: redacted records are still there, or there are none"
+        problem = f"topic id {change.topic_id}: its redacted records are not erased yet, or it has none"
         return Refused(Reason.BAD_REQUEST, problem)
 
     def _redact(self, change: entry_pb2.Redact, topic: Topic | None, context: Context) -> RecordsRedacted:

@@ -43,7 +43,10 @@ class Assignments(Part):
         if isinstance(group, Refused):
             return group
         if request.expected_epoch != group.epoch:
-            return Refused(Reason.STALE_EPOCH, f"group {group.name}: it has changed since this was decided")
+            return Refused(
+                Reason.STALE_EPOCH,
+                f"group {group.name}: the group changed after this assignment was computed",
+            )
         for moves in request.topics:
             refused = self._why_not(group, moves)
             if refused is not None:
@@ -56,14 +59,14 @@ class Assignments(Part):
             return unknown_id(moves.topic_id)
         stopped = group.topics[moves.topic_id].stopped_at if moves.topic_id in group.topics else {}
         if len(moves.members) != len(moves.partitions) or len(moves.offsets) not in (0, len(moves.members)):
-            return Refused(Reason.BAD_REQUEST, "moves: as many members as partitions")
+            return Refused(Reason.BAD_REQUEST, "moves: expected one member for each partition")
         for partition, member_id in zip(moves.partitions, moves.members, strict=True):
             if partition >= len(topic.partitions):
                 return unknown_partition(topic, partition)
             if member_id and member_id not in group.members:
                 return unknown_member(group, member_id)
             if member_id and partition in stopped:
-                problem = f"{topic.name}/{partition} waits for a seek: records are gone"
+                problem = f"{topic.name}/{partition} is stopped: unread records are gone; seek to resume"
                 return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
         return None
 
@@ -100,7 +103,7 @@ class Assignments(Part):
             for partition, granted_at in zip(taken.partitions, taken.granted_at, strict=False):
                 is_there = ownership is not None and partition < len(ownership)
                 if not is_there or ownership is None or ownership.granted_at[partition] != granted_at:
-                    problem = f"group {group.name}: topic {taken.topic_id}/{partition} has moved since"
+                    problem = f"group {group.name}: topic {taken.topic_id}/{partition} has been reassigned"
                     return Refused(Reason.STALE_EPOCH, problem)
         return group
 

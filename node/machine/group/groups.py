@@ -119,7 +119,9 @@ class Groups(Part):
         """Return the group, or the refusal for an id that none has."""
         group = self._by_id.get(group_id)
         if group is None:
-            return Refused(Reason.UNKNOWN_GROUP, f"group id {group_id}: deleted, or never created")
+            return Refused(
+                Reason.UNKNOWN_GROUP, f"group id {group_id} does not exist; it may have been deleted"
+            )
         if group.deferred:
             group.catch_up()
         return group
@@ -200,7 +202,7 @@ class Groups(Part):
     def _why_full(self, added: int, what: str) -> Refused | None:
         if not added or self.usage.partitions + added <= self.max_partitions:
             return None
-        problem = f"groups keep at most {self.max_partitions} partitions, {added} more do not fit"
+        problem = f"adding {added} would exceed the limit of {self.max_partitions} partitions in all groups"
         return table_full("group_partitions", f"{what}: {problem}: delete a group")
 
     # Hooks ------------------------------------------------------------------------------------
@@ -326,7 +328,7 @@ class Groups(Part):
         existing = self._by_name.get(name)
         if existing is not None:
             metadata = (("group_id", str(existing.group_id)),)
-            return Refused(Reason.GROUP_EXISTS, f"group {name} exists", metadata)
+            return Refused(Reason.GROUP_EXISTS, f"group {name} already exists", metadata)
         if len(self._by_id) >= self.max_groups:
             problem = f"groups: the limit of {self.max_groups} is reached: delete unused groups"
             return table_full("groups", problem)
@@ -336,7 +338,9 @@ class Groups(Part):
             entry_pb2.GROUP_ORDERED,
             entry_pb2.GROUP_QUEUE,
         ):  # sync_group makes classic ones
-            return Refused(Reason.UNSUPPORTED, f"group {name}: kind {creation.kind} is not in this version")
+            return Refused(
+                Reason.UNSUPPORTED, f"group {name}: kind {creation.kind} is not supported by this version"
+            )
         return self._why_bad(creation.settings)
 
     def _create(self, creation: entry_pb2.CreateGroup, _finding: None, context: Context) -> GroupCreated:
@@ -373,7 +377,9 @@ class Groups(Part):
             problem = f"group {group.name} has {len(group.members)} members: stop them first"
             return Refused(Reason.GROUP_NOT_EMPTY, problem)
         if deletion.emptied_ms not in (0, group.emptied_ms):
-            return Refused(Reason.STALE_EPOCH, f"group {group.name}: used since it was to be deleted")
+            return Refused(
+                Reason.STALE_EPOCH, f"group {group.name}: not deleted, because it was used in the meantime"
+            )
         return group
 
     def _delete(self, _deletion: entry_pb2.DeleteGroup, group: Group, _context: Context) -> GroupDeleted:

@@ -57,15 +57,15 @@ class Memberships(Part):
         if join.ByteSize() > FAIR_JOIN_BYTES:  # else all of them fit
             others = self._groups.usage.member_bytes
             if others + join.ByteSize() > MAX_ALL_JOINS:
-                problem = f"the members of all groups name {MAX_ALL_JOINS} bytes of topics, as many as may be"
+                problem = f"the subscriptions of all members have reached the limit of {MAX_ALL_JOINS} bytes"
                 return table_full("subscription_bytes", f"group {group.name}: {problem}")
         if group.with_uuid(join.uuid) is not None or group.instance(join.instance_id) is not None:
             return group
         if len(group.members) >= MAX_MEMBERS_PER_GROUP:
-            problem = f"it has {MAX_MEMBERS_PER_GROUP} members, as many as may be"
+            problem = f"the limit of {MAX_MEMBERS_PER_GROUP} members per group is reached"
             return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
         if self._groups.usage.members >= MAX_MEMBERS:
-            return table_full("group_members", f"groups have {MAX_MEMBERS} members, as many as may be")
+            return table_full("group_members", f"the limit of {MAX_MEMBERS} members in all groups is reached")
         return group
 
     def _join(self, join: entry_pb2.JoinGroup, group: Group, context: Context) -> MemberJoined:
@@ -123,7 +123,7 @@ def unknown_member(group: Group, member_id: int) -> Refused:
     """Return the refusal for a member that a group does not have, with what became of it."""
     last = next((each for each in reversed(group.events) if each.member_id == member_id), None)
     why = f": {last.kind}: {last.reason}" if last is not None else ""
-    problem = f"group {group.name}: member {member_id} is none any more{why}"
+    problem = f"group {group.name}: member {member_id} is no longer in the group{why}"
     metadata = (("member_id", str(member_id)), ("event", last.kind if last is not None else ""))
     return Refused(Reason.UNKNOWN_MEMBER, problem, metadata)
 
@@ -146,7 +146,7 @@ def _why_bad(join: entry_pb2.JoinGroup) -> str | None:
     if len(join.uuid) != _UUID_BYTES:
         return f"uuid: expected {_UUID_BYTES} bytes, got {len(join.uuid)}"
     if join.ByteSize() > MAX_JOIN_BYTES:
-        return f"a member's names: at most {MAX_JOIN_BYTES} bytes, got {join.ByteSize()}"
+        return f"subscription and member names: at most {MAX_JOIN_BYTES} bytes, got {join.ByteSize()}"
     if len(join.globs) > MAX_GLOBS:
         return f"patterns: at most {MAX_GLOBS}, got {len(join.globs)}"
     bad = next((glob for glob in join.globs if not _GLOB.fullmatch(glob)), None)

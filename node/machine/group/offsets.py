@@ -64,14 +64,17 @@ class GroupOffsets(Part):
         if isinstance(group, Refused):
             return group
         if group.kind == entry_pb2.GROUP_QUEUE:
-            problem = "its records are acknowledged one by one"
-            return Refused(Reason.BAD_REQUEST, f"group {group.name} is a queue: {problem}: seek it instead")
+            problem = "its jobs are acknowledged individually"
+            return Refused(
+                Reason.BAD_REQUEST,
+                f"group {group.name} is a queue: {problem}; use a seek instead of a commit",
+            )
         if group.is_classic or commit.generation:
             refused = _why_not_current(group, commit) or self._why_no_metadata(group, commit.topics)
             return refused or self._check(group, commit.topics, context)
         for each in commit.topics:
             if len(each.granted_at) != (len(each.partitions) if commit.member_id else 0):
-                return Refused(Reason.BAD_REQUEST, "offsets: a member names the grant of each partition")
+                return Refused(Reason.BAD_REQUEST, "offsets: a member must set granted_at for each partition")
         owner = partial(_why_not_owner, group, commit.member_id)
         return self._check(group, commit.topics, context, owner)
 
@@ -80,7 +83,7 @@ class GroupOffsets(Part):
         if isinstance(group, Refused):
             return group
         if group.is_classic and group.members:
-            problem = "Kafka consumers cannot be told of a seek: stop them first"
+            problem = "cannot reset offsets while Kafka consumers are active: stop them first"
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name}: {problem}")
         return self._check(group, seek.topics, context)
 
@@ -95,7 +98,7 @@ class GroupOffsets(Part):
             )
         if size <= MAX_ALL_METADATA:
             return None
-        problem = f"the commits of all groups have {MAX_ALL_METADATA} bytes of metadata, which is the limit"
+        problem = f"the offset metadata of all groups has reached the limit of {MAX_ALL_METADATA} bytes"
         return Refused(Reason.BAD_REQUEST, problem, (METADATA_IS_FULL,))
 
     def _check(
@@ -107,7 +110,7 @@ class GroupOffsets(Part):
     ) -> Group | Refused:
         """`why_not`: what else speaks against an offset."""
         if any(len(each.partitions) != len(each.offsets) for each in topics):
-            return Refused(Reason.BAD_REQUEST, "offsets: one for each partition")
+            return Refused(Reason.BAD_REQUEST, "offsets: expected one for each partition")
         for step in _steps(topics):
             topic = self._topics.with_id(step.topic_id)
             if topic is None:
@@ -118,7 +121,7 @@ class GroupOffsets(Part):
             key = group.group_id, step.topic_id, step.partition
             if key in context.staged:
                 return Refused(
-                    Reason.BAD_REQUEST, f"{topic.name}/{step.partition}: named twice in one command"
+                    Reason.BAD_REQUEST, f"{topic.name}/{step.partition}: appears twice in one command"
                 )
             context.staged[key] = True
         return self._groups.why_no_room(group, [each.topic_id for each in topics]) or group
@@ -219,7 +222,9 @@ def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused |
     if not group.is_classic or commit.member_id not in group.members:
         return unknown_member(group, commit.member_id)
     if group.classic is None or commit.generation != group.classic.number:
-        return Refused(Reason.FENCED_MEMBER, f"group {group.name}: generation {commit.generation} is over")
+        return Refused(
+            Reason.FENCED_MEMBER, f"group {group.name}: generation {commit.generation} is outdated"
+        )
     return None
 
 
@@ -235,7 +240,7 @@ def _why_not_owner(group: Group, member_id: int, topic: Topic, step: _Step) -> R
 
 def _fenced(group: Group, place: str, owner: int, since: int) -> Refused:
     member = group.members.get(owner)
-    who = f"{member.label} has it" if member is not None else "no one has it"
+    who = f"it is assigned to {member.label}" if member is not None else "it is unassigned"
     metadata = (("place", place), ("owner", str(owner)), ("since", str(since)))
-    problem = f"group {group.name}: {place} is not this member's any more: {who}"
+    problem = f"group {group.name}: {place} is not assigned to this member: {who}"
     return Refused(Reason.FENCED_MEMBER, problem, metadata)

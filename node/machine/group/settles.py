@@ -57,13 +57,15 @@ class Settles(Part):
             return unknown_partition(topic, settle.partition)
         ownership = group.topics.get(settle.topic_id)
         if group.kind != entry_pb2.GROUP_QUEUE or ownership is None:
-            return Refused(Reason.BAD_REQUEST, f"group {group.name} is no queue that reads {topic.name}")
+            return Refused(Reason.BAD_REQUEST, f"group {group.name} is not a queue of topic {topic.name}")
         if ownership.granted_at[settle.partition] != settle.granted_at:
-            problem = f"{topic.name}/{settle.partition} was moved since the record was given out"
+            problem = f"the offset of {topic.name}/{settle.partition} was reset after the job was delivered"
             return Refused(Reason.FENCED_MEMBER, f"group {group.name}: {problem}")
         key = settle.group_id, settle.topic_id, settle.partition, "settle"
         if key in context.staged:
-            return Refused(Reason.BAD_REQUEST, f"{topic.name}/{settle.partition}: settled twice in a command")
+            return Refused(
+                Reason.BAD_REQUEST, f"{topic.name}/{settle.partition}: acknowledged twice in one command"
+            )
         context.staged[key] = True
         runs = list(runs_of(settle.first, settle.runs))
         found = _Finding(group, ownership, runs, topic.partitions[settle.partition].next_offset)
@@ -81,7 +83,7 @@ class Settles(Part):
             below = found.ownership.offset(settle.partition) or 0
             done = [run[0] for run in found.runs if run[0] < below or (settled and settled.overlaps(run))]
             if done:
-                problem = f"{where}: the record at {done[0]} was done by another one"
+                problem = f"{where}: the job at offset {done[0]} was already completed by another worker"
                 return Refused(Reason.ALREADY_DONE, problem, (("offset", str(done[0])),))
         before = len(settled or ())
         added = len(found.runs) + len(settle.failed)
@@ -90,7 +92,7 @@ class Settles(Part):
             _follow(after, found.ownership.offset(settle.partition) or 0, settle, found.runs, context.time_ms)
             size = len(after)
             if size > before and not self._has_room(before, size - before):
-                problem = f"{size} records wait between others that are done: more have no room"
+                problem = f"too many out-of-order acknowledgements and failed jobs: {size}"
                 problem += f" (at most {MAX_SETTLED} per partition, and {MAX_ALL_SETTLED} in all queues)"
                 return table_full("queue_acks", f"{where}: {problem}")
         return None

@@ -54,7 +54,7 @@ class Guards(Part):
         elif window.start <= guard.since <= end:
             return None
         elif guard.since > end:
-            problem = f"it ends at offset {end}, before {guard.since}"
+            problem = f"the partition ends at offset {end}, before {guard.since}"
         else:
             why = "are forgotten" if topic.settings.key_guards else "are unknown without key_guards"
             problem = f"the key may have changed: keys before offset {window.start} {why}"
@@ -66,7 +66,7 @@ def _check_end(guard: entry_pb2.EndGuard, topic: Topic) -> Refused | None:
     end = topic.partitions[guard.partition].next_offset
     if end == guard.next_offset:
         return None
-    problem = f"the next record was to get offset {guard.next_offset}, it would get {end}"
+    problem = f"expected the next offset to be {guard.next_offset}, but it is {end}"
     return _failed("end", topic, guard.partition, guard.next_offset, problem)
 
 

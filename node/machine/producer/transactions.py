@@ -52,20 +52,24 @@ class Transactions(Part):
             return None if transaction.number == following else _out_of_sequence(transaction, following)
         if transaction.digest == last.digest:
             return Transacted(last.time_ms, last.raft_index, duplicate=True)
-        problem = f"producer {producer.producer_id}: transaction {last.number} was another one"
-        return Refused(Reason.BAD_REQUEST, f"{problem}: a repeat must be the same in every byte")
+        problem = (
+            f"producer {producer.producer_id}: transaction {last.number} was committed with different content"
+        )
+        return Refused(Reason.BAD_REQUEST, f"{problem}; a retry must be identical")
 
     def _check(self, transaction: entry_pb2.Transaction, _context: Context) -> Producer | Refused:
         producer = self._producers.find(transaction.producer_id, transaction.epoch)
         if isinstance(producer, Refused) or not transaction.mark:
             return producer
         if not producer.name:
-            return Refused(Reason.BAD_REQUEST, "mark: only a producer with a name has marks")
+            return Refused(Reason.BAD_REQUEST, "mark: only a named producer can store a mark")
         if transaction.mark > producer.mark:
             return producer
         problem = f"producer {producer.name!r}: mark {transaction.mark} is not above {producer.mark}"
         metadata = (("mark", str(producer.mark)),)
-        return Refused(Reason.ALREADY_DONE, f"{problem}: this was in an earlier transaction", metadata)
+        return Refused(
+            Reason.ALREADY_DONE, f"{problem}: an earlier transaction has already covered it", metadata
+        )
 
     def _apply(self, transaction: entry_pb2.Transaction, producer: Producer, context: Context) -> Transacted:
         last = LastTransaction(

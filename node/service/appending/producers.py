@@ -92,7 +92,7 @@ class ProducerService:
                 (each for each in self._machine.producers.named() if each.name == request.name), None
             )
             if found is None:
-                raise Refusal(Reason.UNKNOWN_PRODUCER, f"no producer has the name {request.name[:249]!r}")
+                raise Refusal(Reason.UNKNOWN_PRODUCER, f"producer {request.name[:249]!r} does not exist")
             forgetting = entry_pb2.ForgetProducers(producer_ids=[found.producer_id])
             operation = entry_pb2.Operation(forget_producers=forgetting)
             committed, _ = await run_alone(self._raft_group, operation, left_s)

@@ -95,9 +95,14 @@ class TransactService:
     ) -> AppendRequest:
         header = batch.header
         if (header.producer_id, header.producer_epoch) != (request.producer_id, request.epoch):
-            raise Refusal(Reason.BAD_REQUEST, "batches: each is of the producer that makes the transaction")
+            raise Refusal(
+                Reason.BAD_REQUEST,
+                "batches: the producer id and epoch of each batch must match the transaction",
+            )
         if batch.HasField("expected_end"):
-            raise Refusal(Reason.BAD_REQUEST, "batches: in a transaction a guard has the expected end")
+            raise Refusal(
+                Reason.BAD_REQUEST, "batches: expected_end is not allowed in a transaction; use a guard"
+            )
         append = AppendRequest.of_native(batch, call.caller, self._raft_group, self._limits)
         await budget.spend(BATCH_US)
         await append.check_contents(call.caller, self._raft_group, budget, records)
@@ -182,7 +187,7 @@ def _check_size(request: service_pb2.TransactRequest) -> None:
     """Raise Refusal unless the transaction fits into an entry, and its repeat can be answered in full."""
     batches: Sequence[service_pb2.TopicBatch] = request.batches
     if not request.producer_id or not request.number:
-        raise Refusal(Reason.BAD_REQUEST, "a transaction has a producer, and a number from 1 on")
+        raise Refusal(Reason.BAD_REQUEST, "a transaction requires a producer id and a number of at least 1")
     if not batches:
         raise Refusal(Reason.BAD_REQUEST, "batches: expected at least one")
     others = len(request.guards) + len(request.commit.offsets) + len(request.settles)

@@ -72,7 +72,7 @@ class GroupKeeper:
         older = self._sessions.pop(member_id, None)
         self._sessions[member_id] = session, group_id
         if older is not None:
-            older[0].stop(Refusal(Reason.DROPPED, "the member has come back on another stream"))
+            older[0].stop(Refusal(Reason.DROPPED, "the member has reconnected on another stream"))
 
     def detach(self, session: Session, member_id: int, member: Member | None) -> None:
         """End what attach() has begun; `member`: it has not left, so it may be gone."""
@@ -194,11 +194,11 @@ class GroupKeeper:
     async def _clean(self, operation: entry_pb2.Operation, what: str) -> None:
         try:
             await run_alone(self._raft_group, operation, PROPOSAL_S)
-            logger.info("%s is deleted: no one has used it for long", what)
+            logger.info("deleted %s, which expired after a long time without use", what)
         except (Refusal, RaftError) as error:  # it is used again; or a later look does it
-            logger.debug("%s is not deleted: %s", what, error)
+            logger.debug("did not delete expired %s: %s", what, error)
         except Exception:
-            logger.exception("%s cannot be deleted", what)
+            logger.exception("failed to delete expired %s", what)
 
     async def _delete_lanes(self) -> None:
         """Delete the topics of delayed jobs whose queue is gone."""
@@ -250,7 +250,12 @@ class GroupKeeper:
             place = Place(topic, partition)
             return (await self._raft_group.lookups.offset_at_time(place, time_ms, or_earlier=True))[0]
         except Damaged as error:
-            logger.warning("topic %d/%d begins at the first record: %s", topic_id, partition, error)
+            logger.warning(
+                "topic %d/%d: starting at the earliest offset, because the lookup by time failed: %s",
+                topic_id,
+                partition,
+                error,
+            )
             return 0
 
 

@@ -49,7 +49,7 @@ def require_quota(raft_group: RaftGroup, name: str, kind: str, count: int, what:
     """Raise Refusal if a client has as many of these as its quota allows."""
     limit, pattern = lowest_limit(raft_group.machine.quotas, name, kind)
     if limit and count >= limit:
-        problem = f"{name} has {count} {what}, as many as the quota of {pattern} allows"
+        problem = f"{name} has {count} {what}, the maximum that the quota of {pattern} allows"
         raise Refusal(Reason.BAD_REQUEST, problem)
 
 

@@ -76,7 +76,7 @@ class GroupService:
                 if await self._seek_once(request, deadline_s - now_s(), call.owner):
                     token = token_at(self._machine, self._machine.applied_index)
                     return pb.GroupChange(token=token).SerializeToString()
-            problem = "its partitions kept changing during the seek: seek again"
+            problem = "its partitions kept changing during the seek; retry"
             raise Refusal(Reason.FENCED_MEMBER, f"group {request.group}: {problem}")
 
         return await self._router.submit(Method.SEEK_GROUP, raw, call, apply)
@@ -94,7 +94,7 @@ class GroupService:
             require_queue_topics(call.caller, self._machine, group)
             is_own = call.caller.identity is None or call.caller.identity.name == group.creator
             if request.dead_letters and not group.topics and not is_own:
-                with hiding_names("the topics that the queue may get"):
+                with hiding_names("the topics that the queue may subscribe to"):
                     call.caller.require("*")
             if not request.HasField("dead_letters"):
                 settings.dead_letters = group.settings.dead_letters

@@ -78,7 +78,7 @@ class MemberSession:
         raw = await self._call.read()
         message = parse(pb.MemberMessage, raw or b"")
         if not message.HasField("join"):
-            raise Refusal(Reason.BAD_REQUEST, "a member's first message is `join`")
+            raise Refusal(Reason.BAD_REQUEST, "a member's first message must be `join`")
         await self._join(message.join)
         heartbeat_ms = message.join.lease_ms // _HEARTBEATS
         self._answers.append(
@@ -123,7 +123,7 @@ class MemberSession:
         group = await group_named(self._raft_group, wanted, caller, PROPOSAL_S)
         if (entry_pb2.GROUP_ORDERED if group.is_classic else group.kind) != join.kind:
             how = "client.queue()" if group.kind == entry_pb2.GROUP_QUEUE else "client.consumer()"
-            problem = f"group {group.name} is of another kind: read it with {how}, or take another name"
+            problem = f"group {group.name} is of another kind: read it with {how}, or use another name"
             raise Refusal(Reason.BAD_REQUEST, problem)
         self._group_id = group.group_id
         await self._subscribe()

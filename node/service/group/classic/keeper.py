@@ -200,7 +200,7 @@ def _operation(group: Group, rebalancer: Rebalancer, topics: Topics) -> entry_pb
 
 
 def _leaving(group: Group, member_ids: list[int]) -> entry_pb2.Operation:
-    reason = "it has left, its session has expired, or one of its topics was recreated"
+    reason = "it left, its session expired, or one of its topics was recreated"
     leaving = entry_pb2.LeaveGroup(group_id=group.group_id, member_ids=member_ids, reason=reason)
     return entry_pb2.Operation(leave_group=leaving)
 

@@ -88,10 +88,10 @@ class QueueInspection:
         if group is None:
             raise Refusal(Reason.UNKNOWN_GROUP, f"group {request.group[:249]} does not exist")
         if group.kind != entry_pb2.GROUP_QUEUE:
-            raise Refusal(Reason.BAD_REQUEST, f"group {group.name} is no queue")
+            raise Refusal(Reason.BAD_REQUEST, f"group {group.name} is not a queue")
         found = self._keeper.dispatcher(group.group_id)
         if found is None:
-            raise Refusal(Reason.NO_LEADER, "this node begins to lead: ask again")
+            raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
         dispatcher, now_s = found
         response = pb.InspectQueueResponse(token=token_at(self._machine, self._machine.applied_index))
         most = min(request.max_records or _RECORDS_MAX, _RECORDS_MAX)
@@ -100,7 +100,7 @@ class QueueInspection:
         for topic in sorted(topics, key=lambda topic: topic.name):
             for number in range(len(topic.partitions)) if sees_topic(caller, topic.name) else ():
                 if self._keeper.dispatcher(group.group_id) is None:
-                    raise Refusal(Reason.NO_LEADER, "the leader or the queue has changed: ask again")
+                    raise Refusal(Reason.NO_LEADER, "the leader or the queue has changed; retry")
                 partition = dispatcher.partitions.get((topic.topic_id, number))
                 if partition is not None:
                     described = _partition_of(dispatcher, topic, number, partition, now_s, most)

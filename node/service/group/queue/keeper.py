@@ -123,10 +123,10 @@ class QueueKeeper:
         await self._raft_group.consensus.read_index(_CONFIRM_S)  # a deposed leader sees no new jobs
         found = self.dispatcher(member.group_id)
         if found is None or found[0].is_asking(found[1]):
-            raise Refusal(Reason.NO_LEADER, "this node begins to lead: ask again")
+            raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
         is_complete = self._hand_out(*found)
         if not is_complete or member.member_id in self._checking.values():
-            raise Refusal(Reason.BUSY, "jobs are on their way: ask again")
+            raise Refusal(Reason.BUSY, "jobs are still being delivered; retry")
 
     # The log.
 
@@ -235,7 +235,7 @@ class QueueKeeper:
                 elif (next_s := dispatcher.next_s(now_s)) < float("inf"):
                     self._due.setdefault(group_id, next_s)
             except Exception:  # no queue stops the others
-                logger.exception("queue %s: its jobs cannot be given out", dispatcher.group.name)
+                logger.exception("queue %s: failed to deliver jobs", dispatcher.group.name)
 
     def _settle_overdue(self, dispatcher: Dispatcher, now_s: float) -> None:
         for job in list(dispatcher.overdue(now_s)):
@@ -281,7 +281,9 @@ class QueueKeeper:
         try:
             gaps = await self._gaps.find(place, offsets.start, offsets.stop)
         except Exception:  # the member reads from any replica, and reports what it cannot read
-            logger.debug("queue %s: its gaps cannot be found", dispatcher.group.name, exc_info=True)
+            logger.debug(
+                "queue %s: failed to look up offsets without records", dispatcher.group.name, exc_info=True
+            )
             gaps = Settled()
         partition = dispatcher.partitions.get(job.place)
         if partition is None or partition.granted_at != job.granted_at or not self.is_attached(member):
@@ -374,6 +376,6 @@ class QueueKeeper:
         except (Refusal, RaftError, NotHere) as error:
             logger.debug("queue: %s", error)
         except KeyMissing as error:
-            logger.warning("a record of a queue waits: %s", error)
+            logger.warning("cannot record the outcome of a job yet: %s", error)
         except Exception:
-            logger.exception("a record of a queue cannot be settled")
+            logger.exception("failed to record the outcome of a job")

@@ -59,7 +59,7 @@ class Lanes:
             try:
                 self._look_at(dispatcher, topic, lane)
             except (Damaged, NotHere) as error:
-                logger.warning("%s/%d: jobs wait there: %s", topic.name, lane, error)
+                logger.warning("%s/%d: cannot read delayed jobs: %s", topic.name, lane, error)
 
     def _look_at(self, dispatcher: Dispatcher, topic: Topic, lane: int) -> None:
         partition = dispatcher.partitions.get((topic.topic_id, lane))
@@ -139,7 +139,7 @@ class DelayService:
         wanted = entry_pb2.CreateGroup(name=request.group, kind=entry_pb2.GROUP_QUEUE, settings=settings)
         group = await group_named(self._raft_group, wanted, call.caller, left_s)
         if group.kind != entry_pb2.GROUP_QUEUE:
-            raise Refusal(Reason.BAD_REQUEST, f"group {group.name} is no queue")
+            raise Refusal(Reason.BAD_REQUEST, f"group {group.name} is not a queue")
         name = topic_of(group.group_id)
         if machine.topics.named(name) is None:
             creation = entry_pb2.CreateTopic(name=name, partitions=PARTITIONS)

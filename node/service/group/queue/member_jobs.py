@@ -202,7 +202,10 @@ class MemberJobs:
         if jobs.partition >= len(topic.partitions):
             raise Refusal.of(unknown_partition(topic, jobs.partition))
         if any(end > topic.partitions[jobs.partition].next_offset for _, end in runs):
-            raise Refusal(Reason.BAD_REQUEST, f"{topic.name}/{jobs.partition}: there is no such record yet")
+            raise Refusal(
+                Reason.BAD_REQUEST,
+                f"{topic.name}/{jobs.partition}: the offset is beyond the end of the partition",
+            )
 
     def _jobs(self, ranges: Iterable[service_pb2.JobRange]) -> list[Job]:
         """Return what a message names, or as much of it as a member can have."""

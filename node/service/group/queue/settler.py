@@ -120,6 +120,6 @@ class Settler:
 
 def _fail(gathered: _Gathered, error: BaseException) -> None:
     """Tell all who wait; no one may take a record for settled that is not."""
-    known = error if isinstance(error, Exception) else OutcomeUnknown("this node does not lead any more")
+    known = error if isinstance(error, Exception) else OutcomeUnknown("this node is no longer the leader")
     gathered.proposed.set_exception(known)
     gathered.proposed.exception()  # it may be that no one waits any more
