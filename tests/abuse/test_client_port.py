@@ -334,9 +334,7 @@ def test_consumers_who_never_read_cost_a_bounded_amount(plain: Abused) -> None:
             plain.append()
             assert time.monotonic() - begun < 10 * UNIT_S
         eventually(
-            lambda: (
-                "it is not reading its responses" in plain.cluster[plain.leader].log_text()
-            ),
+            lambda: "it is not reading its responses" in plain.cluster[plain.leader].log_text(),
             "those who hold most are cut",
         )
 

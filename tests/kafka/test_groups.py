@@ -485,7 +485,7 @@ def test_the_cli_the_web_page_and_the_metrics_show_a_kafka_group(scene):
     member = scene.member(client_id="billing")
     scene.split(member)
     member.commit(2)
-    assert table("list") == [[GROUP, "kafka", "1", "4", "3"]]  # only committed partitions have a lag
+    assert table("list") == [[GROUP, "kafka", "stable", "1", "4", ">=3"]]  # three lags are unknown
     rows = table("describe", GROUP)
     assert rows[0][:5] == [scene.topic, "0", "2", "5", "3"]
     assert [row[-1] for row in rows] == ["billing@127.0.0.1"] * 4

@@ -109,9 +109,7 @@ def test_a_compaction_can_be_undone_until_it_is_settled(node: MachineOnLog) -> N
     assert topic is not None
     assert not topic.settings.is_compacted
     assert "no compaction" in refusal(node, settle())
-    assert "no longer compacted" in refusal(
-        node, archive(archived(node).raft_index, 9, 9, newest_only=True)
-    )
+    assert "no longer compacted" in refusal(node, archive(archived(node).raft_index, 9, 9, newest_only=True))
     node.one(compacted())
     node.one(archive(archived(node).raft_index, 9, 9, newest_only=True))
     node.one(settle())

@@ -533,7 +533,9 @@ async def test_quotas_limit_groups_and_their_members(
                 await shop.consumer("own-a", group="shop-1").start()
         async with shop.consumer("own-a", group="shop-2"):
             pass
-        with pytest.raises(InvalidRequest, match="shop has 2 consumer groups, the maximum that the quota of sh"):
+        with pytest.raises(
+            InvalidRequest, match="shop has 2 consumer groups, the maximum that the quota of sh"
+        ):
             await shop.consumer("own-a", group="shop-3").start()
         await admin.consumer("own-a", group="another").start()
 

@@ -153,7 +153,7 @@ async def test_a_topic_gets_partitions_and_a_producer_finds_them(start_node: Sta
 @pytest.mark.parametrize(
     ("limits", "message"),
     [
-        ({"retention": "1d", "retention_ms": 5}, "retention: it is given twice"),
+        ({"retention": "1d", "retention_ms": 5}, "retention: cannot be combined with"),
         ({"retention_records": "many"}, "retention_records: expected a whole number"),
         ({"config": {"retention_days": 5}}, "use retention with a unit"),
         ({"config": {"cleanup.policy": "shred"}}, "cleanup"),

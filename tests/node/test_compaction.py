@@ -153,7 +153,7 @@ async def test_deletions_go_in_the_end_and_no_table_misses_one(node: LocalNode, 
         late = client.consumer("users", strict=True)
         async with late:
             await late.seek("users", 0, 1)  # as if it had read the value before
-            with pytest.raises(DeletesMissed, match="begin again"):
+            with pytest.raises(DeletesMissed, match="removed before they were read"):
                 await late.getone()
     assert b"ada" not in {key for key, _ in (await read(client, 0)).values()}
 
@@ -337,7 +337,7 @@ async def test_condensing_leaves_room_for_new_records(node: LocalNode, client: A
         2, 0, (), log.bases[:-1], log.bases[-1], ((0, 99), (0, 99)), keep_free_bytes=1 << 60
     )
     (outcome,) = await condense(log, [order], 1 << 30)
-    assert "of the disk are free" in str(outcome)
+    assert "of disk space is free" in str(outcome)
     assert [*log.archive.directory.path.iterdir()] == []
 
 

@@ -93,7 +93,9 @@ def test_the_dns_has_names_for_members(
 
 
 def test_a_node_without_a_number_is_no_pod(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"names that match this node's id \(first\), as they would match quorumlog-0"):
+    with pytest.raises(
+        ConfigError, match=r"names that match this node's id \(first\), as they would match quorumlog-0"
+    ):
         load(tmp_path, 'node_id = "first"\ndata = "x"\npeers = "dns:pods:9651"\n')
 
 

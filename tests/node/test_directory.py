@@ -113,7 +113,7 @@ def test_a_directory_that_lost_its_group_is_no_new_one(tmp_path: Path) -> None:
     start(None, tmp_path).close()
     shutil.rmtree(tmp_path / "group-0")
     for _ in range(2):  # what the first refusal leaves there makes no difference
-        with pytest.raises(Damaged, match="this is no new directory"):
+        with pytest.raises(Damaged, match="the directory is not new"):
             start(None, tmp_path)
 
 
@@ -229,7 +229,7 @@ def test_one_of_format_1_is_taken_over() -> None:
         start(again)
     for path in [path for path in without_log.names if path.parent.name == "log" or path.name == "manifest"]:
         del without_log.names[path]
-    with pytest.raises(Damaged, match="no new directory"):
+    with pytest.raises(Damaged, match="the directory is not new"):
         start(without_log)
 
 

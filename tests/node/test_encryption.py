@@ -234,7 +234,7 @@ async def test_the_largest_batch_still_fits(node: LocalNode) -> None:
 
 
 async def test_a_producer_cannot_claim_that_its_batch_is_encrypted(node: LocalNode) -> None:
-    with pytest.raises(grpc.aio.AioRpcError, match="expected a plain body"):
+    with pytest.raises(grpc.aio.AioRpcError, match="expected an unencrypted body"):
         await produce(node, SECRET, key_id=7)
 
 

@@ -71,7 +71,7 @@ async def test_a_deleted_topic_is_no_error(shop: Shop, caplog: pytest.LogCapture
         await is_held.wait()
         await shop.ops.delete_topic("b-1")
         async with asyncio.timeout(20 * UNIT_S):
-            while "topic b-1 is left out of the subscription" not in caplog.text:
+            while "topic b-1 is excluded from the subscription" not in caplog.text:
                 assert not await consumer.getmany(10)
         go_on.set()
         await shop.send("a-1")
@@ -90,7 +90,7 @@ async def test_a_lost_permission_ends_only_that_topic(
         await assigned(consumer, ["a-1"])
         await shop.send("a-1")
         assert (await consumer.getone()).topic == "a-1"
-    assert "topic b-1 is left out of the subscription" in caplog.text
+    assert "topic b-1 is excluded from the subscription" in caplog.text
     async with shop.app.consumer(*topics, group="g") as restarted:
         await assigned(restarted, ["a-1"])
 
