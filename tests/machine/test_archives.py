@@ -63,7 +63,7 @@ def test_what_is_archived_does_not_go_back(node: MachineOnLog) -> None:
 
 def test_bad_lists_are_refused(node: MachineOnLog) -> None:
     assert "2 files, 1 sizes" in refusal(node, archive(0, 5, 7, 8, sizes=[1]))
-    assert "at most 65536 files" in refusal(node, archive(0, 5, *range(MAX_FILES + 1)))
+    assert "the limit is 65536" in refusal(node, archive(0, 5, *range(MAX_FILES + 1)))
     assert "topic id 99" in refusal(node, archive(0, 5, 7, topic_id=99))
 
 

@@ -77,7 +77,7 @@ async def test_with_the_first_grant_the_rest_is_denied(
             await ops.revoke(for_shops)
         with pytest.raises(PermissionDenied):
             await shop.grant("shop-1", ["admin"])
-        with pytest.raises(InvalidRequest, match="it is the last grant"):
+        with pytest.raises(InvalidRequest, match="this is the last grant"):
             await ops.revoke(for_ops)
         await ops.revoke(for_ops, last=True)  # without any grant it is as in the beginning
         await shop.describe_topic("orders")
@@ -142,7 +142,7 @@ async def test_a_role_changes_for_all_whose_grants_name_it(
         await shop.end_offsets("orders")
         assert (await shop.check_access()).roles == ("produce", "consume", "redact")
     assert await ops.list_roles() == {"shop": Rights(("produce", "consume"), ("orders",))}
-    with pytest.raises(InvalidRequest, match=r"grants of shop-\* use it"):
+    with pytest.raises(InvalidRequest, match=r"still granted to shop-\*"):
         await ops.delete_role("shop")
     await ops.revoke(grant)
     await ops.delete_role("shop")

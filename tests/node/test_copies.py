@@ -190,7 +190,7 @@ def test_the_command_says_what_it_risks_and_notes_why(
     start(tmp_path / "moved")[0].close()
     log, _ = start(tmp_path / "moved")
     assert accept.main([str(tmp_path / "moved"), "--because", "it runs"]) == 1
-    assert "in use by a running node" in capsys.readouterr().err
+    assert "has it open" in capsys.readouterr().err
     log.close()
     assert accept.main([str(tmp_path / "nowhere"), "--because", "it is not there"]) == 1
 

@@ -44,9 +44,9 @@ def test_two_directories_of_one_node_have_different_ids(tmp_path: Path) -> None:
 
 def test_a_directory_of_another_node_or_cluster_is_refused(tmp_path: Path) -> None:
     open_directory(tmp_path, "n1", "test")
-    with pytest.raises(DirectoryRefused, match="node: this is n2, the directory belongs to n1"):
+    with pytest.raises(DirectoryRefused, match="node: configured as n2, but the directory belongs to n1"):
         open_directory(tmp_path, "n2", "test")
-    with pytest.raises(DirectoryRefused, match="cluster: this is other, the directory belongs to test"):
+    with pytest.raises(DirectoryRefused, match="cluster: configured as other, but the directory belongs to test"):
         open_directory(tmp_path, "n1", "other")
 
 

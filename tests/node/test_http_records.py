@@ -13,7 +13,7 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.cleaner import cleaner, planner
-from quorumlog.node.http import pace
+from quorumlog.node.raft_group import yield_budget
 from quorumlog.node.http.records import scan, walk
 from quorumlog.node.http.records import views as record_views
 from quorumlog.node.http.records.record_filter import JSON_BYTES_MAX, RecordFilter
@@ -116,7 +116,7 @@ async def test_a_search_finds_text_that_json_has_escaped(node: LocalNode) -> Non
 
 
 async def test_the_loop_runs_within_a_batch(node: LocalNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pace, "SLICE_S", 0.0)
+    monkeypatch.setattr(yield_budget, "SLICE_US", 0)
     await node.create("users")
     await node.produce(batch_of("users", [b"hay"] * 5))
     group = node.raft_group

@@ -35,7 +35,8 @@ async def watched(caplog: pytest.LogCaptureFixture, dns: FakeDns, *votes: bool) 
 
 async def test_it_names_those_that_are_missing_until_there_are_none(caplog: pytest.LogCaptureFixture) -> None:
     assert await watched(caplog, FakeDns({0}, {0}, {0, 2}, {0, 1, 2})) == [
-        "resolved the addresses of 1 of 3 members; waiting for pod-1.pods (no such name), pod-2.pods (no such name)",
+        "resolved the addresses of 1 of 3 members; waiting for pod-1.pods (no such name),"
+        " pod-2.pods (no such name)",
         "resolved the addresses of 2 of 3 members; waiting for pod-1.pods (no such name)",
         "resolved the addresses of 3 of 3 members",
     ]
