@@ -165,7 +165,10 @@ def test_variables_of_other_programs_are_left_alone(tmp_path: Path) -> None:
         ('client.listen = "localhost"', "client.listen: expected an address"),
         ('client.listen = "localhost:70000"', "client.listen: expected an address"),
         ('client.listen = "::1:9650"', "client.listen: expected an IPv6 address in brackets"),
-        ('client.listen = "0.0.0.0:9650"', "client.advertised: must be set, because others cannot connect to client.listen"),
+        (
+            'client.listen = "0.0.0.0:9650"',
+            "client.advertised: must be set, because others cannot connect to client.listen",
+        ),
         ('client.advertised = "0.0.0.0:1"', "expected an address that others can connect to"),
         ('peers = ["n2=10.0.0.1:1"]', r"peers: expected this node \(n1\) among the members"),
         ('peers = ["n1=10.0.0.1:1", "n1=10.0.0.2:1"]', "each member once, got n1 twice"),

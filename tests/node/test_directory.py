@@ -46,7 +46,9 @@ def test_a_directory_of_another_node_or_cluster_is_refused(tmp_path: Path) -> No
     open_directory(tmp_path, "n1", "test")
     with pytest.raises(DirectoryRefused, match="node: configured as n2, but the directory belongs to n1"):
         open_directory(tmp_path, "n2", "test")
-    with pytest.raises(DirectoryRefused, match="cluster: configured as other, but the directory belongs to test"):
+    with pytest.raises(
+        DirectoryRefused, match="cluster: configured as other, but the directory belongs to test"
+    ):
         open_directory(tmp_path, "n1", "other")
 
 

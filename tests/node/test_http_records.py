@@ -13,10 +13,10 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.cleaner import cleaner, planner
-from quorumlog.node.raft_group import yield_budget
 from quorumlog.node.http.records import scan, walk
 from quorumlog.node.http.records import views as record_views
 from quorumlog.node.http.records.record_filter import JSON_BYTES_MAX, RecordFilter
+from quorumlog.node.raft_group import yield_budget
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from tests.node.conftest import StartNode
