@@ -65,7 +65,7 @@ def test_json_names_the_kind_of_event() -> None:
     assert (line["node"], line["level"], line["event"]) == ("n1", "warning", "test.peer_is_away")
     assert line["message"] == "peer n2 is away"
     assert json.loads(formatter.format(record("late", repeats=3)))["repeats"] == 3
-    assert output._Text("n1").format(record("late", repeats=3)).endswith("late (again, 3 times)")
+    assert output._Text("n1").format(record("late", repeats=3)).endswith("late (repeated 3 times)")
     audited = json.loads(formatter.format(record("denied", audit={"caller": "shop"})))
     assert audited["caller"] == "shop"
 
