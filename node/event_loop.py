@@ -25,7 +25,6 @@ class EventLoop(uvloop.Loop):
         self._lookups: dict[tuple[object, ...], Future[Any]] = {}
 
     async def getaddrinfo(self, host: Any, port: Any, **options: int) -> Any:
-        """See asyncio."""
         with suppress(socket.gaierror):  # an IP address needs no thread
             numeric = options | {"flags": options.get("flags", 0) | socket.AI_NUMERICHOST}
             return socket.getaddrinfo(host, port, **numeric)

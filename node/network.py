@@ -51,7 +51,6 @@ class Network:
             _reflect(self._login.port.server)
 
     def fronts(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> list[Front]:
-        """See Entrance."""
         self._raft_group = raft_group
         self._grants.follow(raft_group)
         config, runner = self._config, services.runner

@@ -70,25 +70,21 @@ class GrpcCall:
 
     @property
     def owner(self) -> str:
-        """See Call."""
         if self._owner is None:
             identity = self.caller.identity
             self._owner = identity.name if identity is not None else self._client or self.context.peer()
         return self._owner
 
     def time_left_s(self, default_s: float) -> float:
-        """See Call."""
         remaining = cast("float | None", self.context.time_remaining())
         if remaining is None:
             return default_s
         return min(without_margin(remaining), default_s)
 
     def share(self) -> int:
-        """See Call."""
         return self._budget.share()
 
     async def reserve(self, size: int) -> None:
-        """See Call."""
         self.close()
         self._slot = await self._budget.reserve(size)
 
@@ -106,7 +102,6 @@ class GrpcCall:
         self.context.set_trailing_metadata(self._trailers())
 
     async def refuse(self, refused: Refused) -> None:
-        """See ListenerCall."""
         code, message, metadata = status_for(refused)
         await self.context.abort(code, message, (*metadata, *self._trailers()))
 
@@ -121,7 +116,6 @@ class GrpcCall:
             self._slot = None
 
     async def accept(self) -> None:
-        """See StreamCall."""
         await self.context.send_initial_metadata(ACCEPTED)
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
@@ -132,7 +126,6 @@ class GrpcCall:
         return False
 
     async def read(self) -> bytes | None:
-        """See StreamCall."""
         try:
             message: object = await self.context.read()
         except grpc.aio.InternalError as error:

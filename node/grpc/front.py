@@ -70,7 +70,6 @@ class _Handlers(grpc.GenericRpcHandler):
         self._handlers = {method.value: _handler(method, runner, budget) for method in Method}
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
-        """See GenericRpcHandler."""
         return self._handlers.get(handler_call_details.method)
 
 

@@ -40,7 +40,6 @@ class LoginGuard(grpc.aio.ServerInterceptor):
     async def intercept_service(
         self, continuation: Continuation, handler_call_details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        """See ServerInterceptor."""
         handler = await continuation(handler_call_details)
         return None if handler is None else self._wrap(handler_call_details.method, handler)
 
@@ -104,13 +103,11 @@ class LoginFront:
         """See Front: the port is bound already."""
 
     async def serve(self) -> None:
-        """See Front."""
         await self.port.server.start()
 
     def drain(self) -> None:
         """See Front: clients learn from the responses that another node leads."""
 
     async def stop(self, grace_s: float) -> None:
-        """See Front."""
         await self.port.server.stop(grace_s)
         self.logins.close()

@@ -24,7 +24,6 @@ class HttpCall:
         return min(default_s, _WAIT_S)
 
     def share(self) -> int:
-        """See Call."""
         return _SHARE_BYTES
 
     async def reserve(self, size: int) -> None:

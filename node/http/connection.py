@@ -35,7 +35,6 @@ class HttpConnection(H11Protocol):
         self._write_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
         super().connection_made(transport)
         if len(self.connections) > MAX_CONNECTIONS:
             transport.abort()
@@ -45,7 +44,6 @@ class HttpConnection(H11Protocol):
         self._await_head()
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio.Protocol."""
         super().data_received(data)
         if self._is_answering:
             _cancel(self._head_timer)
@@ -57,17 +55,14 @@ class HttpConnection(H11Protocol):
             self._await_head()
 
     def pause_writing(self) -> None:
-        """See asyncio.Protocol."""
         super().pause_writing()
         self._write_timer = self._after(self._write_s, self._write_timer)
 
     def resume_writing(self) -> None:
-        """See asyncio.Protocol."""
         super().resume_writing()
         _cancel(self._write_timer)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio.Protocol."""
         _cancel(self._head_timer)
         _cancel(self._write_timer)
         super().connection_lost(exc)

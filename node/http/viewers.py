@@ -26,28 +26,22 @@ class Unknown:
     identity: Final = None
 
     def require(self, topic: str) -> None:
-        """See Caller."""
         raise Refusal(Reason.UNAUTHENTICATED, "a client certificate is required to see topics")
 
     def sees(self, topic: str) -> bool:
-        """See Caller."""
         return False
 
     def require_group(self, group: str) -> None:
-        """See Caller."""
         self.require(group)
 
     def sees_group(self, group: str) -> bool:
-        """See Caller."""
         return False
 
     def require_producer(self, name: str) -> bool:
-        """See Caller."""
         self.require(name)
         return False
 
     def grants_of(self, client: str) -> Sequence[Grant]:
-        """See Caller."""
         return ()
 
     def grants_in_file(self) -> None:
@@ -57,11 +51,9 @@ class Unknown:
         """See Caller."""
 
     def admit(self) -> None:
-        """See Caller."""
         self.require("")
 
     def calling(self, method: str) -> Caller:
-        """See Caller."""
         return self
 
 

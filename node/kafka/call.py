@@ -128,15 +128,12 @@ class KafkaCall:
             self.throttled_ms = max(self.throttled_ms, self.client.charge(self.owner, kind, size))
 
     def time_left_s(self, default_s: float) -> float:
-        """See Call."""
         return default_s
 
     def share(self) -> int:
-        """See Call."""
         return self.context.budget.share()
 
     async def reserve(self, size: int) -> None:
-        """See Call."""
         await self.client.reserve(size)
 
 

@@ -104,7 +104,6 @@ class KafkaConnection(asyncio.Protocol):
     # asyncio.Protocol
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """See asyncio."""
         self.transport = cast("asyncio.Transport", transport)
         address = transport.get_extra_info("peername")
         self.peer, self.host = peer_name(address), address[0] if address else ""
@@ -119,12 +118,10 @@ class KafkaConnection(asyncio.Protocol):
             self._timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self.transport.abort)
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio."""
         self._buffer += data
         self.advance()
 
     def eof_received(self) -> None:
-        """See asyncio."""
         self._is_draining = self._skips_acks and not self._is_full
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -139,7 +136,6 @@ class KafkaConnection(asyncio.Protocol):
         self._is_full = True
 
     def resume_writing(self) -> None:
-        """See asyncio."""
         self._is_full = False
         slots, self._slots = self._slots, []
         for slot in slots:
@@ -149,7 +145,6 @@ class KafkaConnection(asyncio.Protocol):
     # Client
 
     def charge(self, owner: str, kind: str, size: int) -> int:
-        """See Client."""
         throttle = self._context.services.throttle
         throttle.owe(owner, kind, size)
         if (debt_s := throttle.debt_s(owner, kind)) > 0:
@@ -159,7 +154,6 @@ class KafkaConnection(asyncio.Protocol):
         return min(int(debt_s * 1000), 2**31 - 1)
 
     async def reserve(self, size: int) -> None:
-        """See Client."""
         self._reserved = await self._context.budget.reserve(size)
 
     @property

@@ -37,7 +37,6 @@ class Access(Part):
         self.users: dict[str, entry_pb2.User] = {}  # by name; a user is replaced, never changed
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {
             "add_grant": Handler(self._check_grant, self._add_grant, level=2),
             "remove_grant": Handler(self._check_removal, self._remove_grant, level=2),
@@ -46,11 +45,9 @@ class Access(Part):
         }
 
     def save(self) -> Saved:
-        """See Part."""
         return partial(_write, self.grants, self.roles, tuple(self.users.values()))
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         users = {user.name: user for user in snapshot.users}
         return partial(self._adopt, tuple(snapshot.grants), tuple(snapshot.roles), users)
 

@@ -39,17 +39,14 @@ class ClockChanges(Part):
         self.steps = steps
 
     def rewind_time(self, context: Context) -> None:
-        """See Part."""
         earlier = [each for each in self.rewinds if each[1] < context.time_ms]
         self.rewinds[:] = [*earlier, (context.raft_index, context.time_ms)]
         self.steps = [(min(at_ms, context.time_ms), size_ms) for at_ms, size_ms in self.steps]
 
     def save(self) -> Saved:
-        """See Part."""
         return partial(_write, tuple(self.rewinds), self.steps)
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         rewinds = [(each.raft_index, each.time_ms) for each in snapshot.rewinds]
         return partial(self._adopt, rewinds, [(each.time_ms, each.size_ms) for each in snapshot.clock_steps])
 

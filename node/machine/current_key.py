@@ -60,15 +60,12 @@ class CurrentKey(Part):
         self._count(1)
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {"use_key": Handler(lambda _use, _context: None, self._use, level=2)}
 
     def save(self) -> Saved:
-        """See Part."""
         return partial(_write, self.key_id, dict(self._counts))
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         counts = {each.key_id: each.encryptions for each in snapshot.key_counts}
         return partial(self._adopt, snapshot.key_id if snapshot.HasField("key_id") else None, counts)
 

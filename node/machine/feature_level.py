@@ -61,7 +61,6 @@ class FeatureLevel(Part):
         return {"set_feature_level": Handler(self._check, self._apply)}
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         return partial(setattr, self, "level", snapshot.feature_level)
 
     def _check(self, setting: entry_pb2.SetFeatureLevel, _context: Context) -> Refused | None:

@@ -22,7 +22,6 @@ class Growth(Part):
         self._groups = parts[Groups]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {"add_partitions": Handler(self._check, self._add, level=2)}
 
     def _check(self, request: entry_pb2.AddPartitions, _context: Context) -> Topic | Refused:

@@ -31,18 +31,15 @@ class Retention(Part):
         self.log_start = 0  # base of the first segment that is kept; 0: all are
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {
             "move_log_start": Handler(self._check_move, self._move, field_levels={"keeps_undo": 3}),
             "move_starts": Handler(self._check_starts, self._move_starts, level=2),
         }
 
     def save(self) -> Saved:
-        """See Part."""
         return partial(_write, self.log_start)
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         return partial(setattr, self, "log_start", snapshot.log_start)
 
     def _check_move(self, move: entry_pb2.MoveLogStart, context: Context) -> Refused | None:

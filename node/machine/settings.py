@@ -44,7 +44,6 @@ class Settings(Part):
         self.log_limits: Mapping[int, int] = {}  # by entry_pb2.LogLimit, ascending; replaced as a whole
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {
             "set_sync_policy": Handler(self._check_policy, self._set_policy),
             "set_quota": Handler(self._check_quota, self._set_quota, level=2),
@@ -52,11 +51,9 @@ class Settings(Part):
         }
 
     def save(self) -> Saved:
-        """See Part."""
         return partial(_write, self.sync_policy, self.quotas, self.log_limits)
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         quotas = tuple(map(Quota.of, snapshot.quotas))
         limits: dict[int, int] = {each.limit: each.value for each in snapshot.log_limits}
         return partial(self._adopt, snapshot.sync_policy, quotas, limits)

@@ -259,7 +259,6 @@ class Topics(Part):
         return topic
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {
             "create_topic": Handler(
                 self._check_creation, self._create, field_levels={"settings": 2, **_KAFKA_FIELDS}

@@ -69,7 +69,6 @@ class Router:
     async def submit(
         self, method: Method, raw: bytes, call: Call, apply: Apply, timeout_s: float | None = None
     ) -> bytes:
-        """See WriteRouter."""
         loop = asyncio.get_running_loop()
         start = loop.time()
         deadline = start + call.time_left_s(self._write_timeout_s if timeout_s is None else timeout_s)
@@ -98,7 +97,6 @@ class Router:
             await self._changed.wait(seen, min(_PAUSE_S, until - loop.time()))
 
     async def relay(self, method: str, call: StreamCall, connect_s: float) -> bool:
-        """See WriteRouter."""
         lent = await self._leader_channel(call, connect_s)
         if lent is None:
             return False

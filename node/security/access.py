@@ -104,7 +104,6 @@ class Access:
             self.deny(f"{roles} is not granted{where}")
 
     def require(self, topic: str) -> None:
-        """See Caller."""
         self.check_fresh()
         if not self.sees(topic):
             assert self._permission is not None, "admit comes first"
@@ -112,20 +111,17 @@ class Access:
         self._log_object(topic)
 
     def sees(self, topic: str) -> bool:
-        """See Caller."""
         assert self._permission is not None, "admit comes first"
         roles = self._permission.roles
         return any(grant.roles & roles and grant.covers(topic) for grant in self._grants.of(self.identity))
 
     def require_group(self, group: str) -> None:
-        """See Caller."""
         self.check_fresh()
         if not self.sees_group(group):
             self.deny("the grant's `groups` do not include it", group=group)
         self._log_object(group)
 
     def sees_group(self, group: str) -> bool:
-        """See Caller."""
         assert self._permission is not None, "admit comes first"
         roles = self._permission.roles
         return any(
@@ -133,7 +129,6 @@ class Access:
         )
 
     def require_producer(self, name: str) -> bool:
-        """See Caller."""
         self.check_fresh()
         assert self._permission is not None, "admit comes first"
         roles = self._permission.roles
@@ -143,15 +138,12 @@ class Access:
         return any(grant.producers is not None and grant.covers_producer(name) for grant in grants)
 
     def grants_of(self, client: str) -> Sequence[Grant]:
-        """See Caller."""
         return self._grants.of(self.identity if client == self.identity.name else Identity(client))
 
     def grants_in_file(self) -> Sequence[Grant] | None:
-        """See Caller."""
         return self._grants.in_file(self.identity)
 
     def calling(self, method: str) -> Access:
-        """See Caller."""
         return Access(
             method, self._certified, self._peer, self._grants, None if self._via is None else self.identity
         )

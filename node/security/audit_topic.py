@@ -49,11 +49,9 @@ class AuditorCall:
     may_forward = True
 
     def time_left_s(self, default_s: float) -> float:
-        """See Call."""
         return default_s
 
     def share(self) -> int:
-        """See Call."""
         return MIB
 
     async def reserve(self, size: int) -> None:

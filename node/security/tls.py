@@ -83,15 +83,12 @@ class Certificates:
     # raft.config.PeerTls
 
     def accepting(self) -> ssl.SSLContext:
-        """See PeerTls."""
         return self.current().accepting
 
     def dialling(self) -> ssl.SSLContext:
-        """See PeerTls."""
         return self.current().dialling
 
     def node_of(self, certificate: Mapping[str, Any]) -> str:
-        """See PeerTls."""
         names = certificate.get("subjectAltName", ())
         identity = identify(self._cluster, [value for kind, value in names if kind == "URI"], "a peer")
         if not identity.is_node:

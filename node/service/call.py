@@ -79,18 +79,15 @@ class Anyone:
         """See Caller."""
 
     def sees(self, topic: str) -> bool:
-        """See Caller."""
         return True
 
     def require_group(self, group: str) -> None:
         """See Caller."""
 
     def sees_group(self, group: str) -> bool:
-        """See Caller."""
         return True
 
     def require_producer(self, name: str) -> bool:
-        """See Caller."""
         return True
 
     def grants_of(self, client: str) -> None:
@@ -106,7 +103,6 @@ class Anyone:
         """See Caller."""
 
     def calling(self, method: str) -> Caller:
-        """See Caller."""
         return self
 
 

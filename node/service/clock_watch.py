@@ -43,7 +43,6 @@ class ClockWatch:
         return self._watch(self._stopwatch.apply_times.offset_ms)
 
     def resign(self) -> None:
-        """See Duty."""
         self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
 
     async def _watch(self, offset_ms: float) -> None:

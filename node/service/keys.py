@@ -60,7 +60,6 @@ class KeyService:
         return await self._router.submit(Method.USE_KEY, raw, call, apply)
 
     def resign(self) -> None:
-        """See Duty."""
         self._note(None)
 
     async def lead(self) -> None:

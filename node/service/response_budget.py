@@ -108,7 +108,6 @@ class ResponseBudget:
         return slot
 
     def released(self, slot: ResponseSlot) -> None:
-        """See ResponseSlot.release."""
         if slot in self._slots:
             del self._slots[slot]
             self.held_bytes -= slot.size

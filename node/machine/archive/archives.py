@@ -42,7 +42,6 @@ class Archives(Part):
         return self._file_count
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {
             "archive_topic": Handler(self._check, self._archive, level=2, field_levels=_FIELD_LEVELS),
             "settle_archive": Handler(self._check_settling, self._settle, level=2),
@@ -72,7 +71,6 @@ class Archives(Part):
                 self.topics[topic_id] = topic._replace(before=None)
 
     def forget_topic(self, topic_id: int, context: Context) -> None:
-        """See Part."""
         self._file_count -= len(self.topics.pop(topic_id, NOT_ARCHIVED).files)
 
     def reconfigure_topic(self, topic_id: int, context: Context) -> None:
@@ -84,15 +82,12 @@ class Archives(Part):
             )
 
     def rewind_time(self, context: Context) -> None:
-        """See Part."""
         self.topics.update({key: _rewound(each, context.time_ms) for key, each in self.topics.items()})
 
     def save(self) -> Saved:
-        """See Part."""
         return partial(_write, dict(self.topics))
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         return partial(self._adopt, {each.topic_id: _read(each) for each in snapshot.archived})
 
     def _adopt(self, topics: Mapping[int, ArchivedTopic]) -> None:

@@ -70,7 +70,6 @@ class Redactions(Part):
         self._topics.on_deleted = self._purge
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {"redact": Handler(self._check, self._redact, level=2, field_levels={"through": 3})}
 
     @property
@@ -127,15 +126,12 @@ class Redactions(Part):
             self.deleted_ms = self.deleted_ms or context.time_ms
 
     def rewind_time(self, context: Context) -> None:
-        """See Part."""
         self.deleted_ms = min(self.deleted_ms, context.time_ms)
 
     def save(self) -> Saved:
-        """See Part."""
         return partial(_write, dict(self.topics), self.deleted_before, self.deleted_ms)
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         topics = {each.topic_id: _read(each) for each in snapshot.redactions}
         return partial(self._adopt, topics, snapshot)
 

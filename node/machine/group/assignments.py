@@ -32,7 +32,6 @@ class Assignments(Part):
         self._topics = parts[Topics]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {
             "assign_partitions": Handler(self._check_assignment, self._assign, level=2),
             "take_partitions": Handler(self._check_taking, self._take, level=2),

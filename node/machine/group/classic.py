@@ -32,7 +32,6 @@ class Generations(Part):
         self._topics = parts[Topics]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {"sync_group": Handler(self._check, self._sync, level=KAFKA_LEVEL)}
 
     def _check(self, sync: entry_pb2.SyncGroup, _context: Context) -> Group | Refused:

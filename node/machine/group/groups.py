@@ -208,7 +208,6 @@ class Groups(Part):
     # Hooks ------------------------------------------------------------------------------------
 
     def forget_topic(self, topic_id: int, context: Context) -> None:
-        """See Part."""
         readers = self._readers.pop(topic_id, {})
         freed = {
             group_id: -sum(map(len, readers[group_id].stored_topics[topic_id].metadata.values()))
@@ -239,7 +238,6 @@ class Groups(Part):
             self.change(readers[group_id])
 
     def rewind_time(self, context: Context) -> None:
-        """See Part."""
         for group in self:
             if group.emptied_ms > context.time_ms:
                 group.emptied_ms, group.frozen = context.time_ms, None
@@ -313,7 +311,6 @@ class Groups(Part):
     # Operations -------------------------------------------------------------------------------
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {
             "create_group": Handler(self._check_creation, self._create, level=2),
             "configure_group": Handler(self._check_settings, self._configure, level=2),
@@ -413,7 +410,6 @@ class Groups(Part):
         return partial(_write, frozen, [group.deferred for group in self])
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         groups = [Group.of(state) for state in snapshot.groups]
         for group, state in zip(groups, snapshot.groups, strict=True):
             if group.is_idle:  # or the next snapshot would copy them all on the event loop

@@ -41,7 +41,6 @@ class Memberships(Part):
         self._topics = parts[Topics]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {
             "join_group": Handler(self._check_join, self._join, level=2),
             "leave_group": Handler(self._check_leaving, self._leave, Place.LAST, level=2),

@@ -51,7 +51,6 @@ class GroupOffsets(Part):
         self._topics = parts[Topics]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {
             "commit_offsets": Handler(
                 self._check_commit, self._commit, Place.CHANGE, level=2, field_levels=_KAFKA_FIELDS

@@ -44,7 +44,6 @@ class Settles(Part):
         self._topics = parts[Topics]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {"settle": Handler(self._check, self._settle, Place.CHANGE, level=2)}
 
     def _check(self, settle: entry_pb2.Settle, context: Context) -> _Finding | Refused:

@@ -28,7 +28,6 @@ class Guards(Part):
         self._recent_keys = parts[RecentKeys]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         return {"guard": Handler(self._check, _apply, Place.GUARD, level=2, first_result=_first_result)}
 
     def _check(self, guard: entry_pb2.Guard, context: Context) -> Refused | None:

@@ -67,7 +67,6 @@ class RecentKeys(Part):
         self._count += len(window.last_offsets) - known
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part."""
         return self._clear
 
     def _clear(self) -> None:

@@ -29,7 +29,6 @@ class Transactions(Part):
         self._producers = parts[Producers]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part."""
         first_result = self._first_result
         return {
             "transaction": Handler(

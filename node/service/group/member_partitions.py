@@ -51,7 +51,6 @@ class MemberPartitions:
             self._names[each.topic_id] = each.topic
 
     async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:
-        """See Holdings."""
         if not message.HasField("commit"):
             return None
         return pb.GroupMessage(committed=await self._commit(message.commit))
@@ -99,7 +98,6 @@ class MemberPartitions:
         return answer
 
     def news(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
-        """See Holdings."""
         held = self._keeper.held_by(group, self._member_id)
         if held is self._compared:
             return ()

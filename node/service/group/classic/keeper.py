@@ -112,7 +112,6 @@ class ClassicKeeper:
                 raise GroupError("coordinator_not_available")
 
     async def lead(self) -> None:
-        """See Duty."""
         while not self._raft_group.consensus.is_leader:  # then the state has all that earlier leaders did
             await self._awake.wait(self._awake.count)
         clock = self._clock = LeaseClock(asyncio.get_running_loop().time)
@@ -152,7 +151,6 @@ class ClassicKeeper:
                 self.changed(name, rebalancer)
 
     def resign(self) -> None:
-        """See Duty."""
         self._clock = None
         for writer in self._writers.values():
             writer.cancel()

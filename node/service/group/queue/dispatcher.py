@@ -309,7 +309,6 @@ class Dispatcher:
         return not settings.max_age_ms and settings.paused_for_ms in (0, FOR_EVER_MS)
 
     def make_up(self, since_ms: Callable[[int], int], now_s: float) -> None:
-        """See QueuePartition."""
         for partition in self._active.values():
             partition.make_up(since_ms, now_s)
 

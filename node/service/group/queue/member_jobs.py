@@ -64,12 +64,10 @@ class MemberJobs:
     # For the keeper.
 
     def introduce(self, dispatcher: Dispatcher, now_s: float) -> None:
-        """See QueueMember."""
         self.lose(list(dispatcher.held(self.member_id, self._held, now_s)))
         dispatcher.want(self.member_id, self._wanted)
 
     def give(self, jobs: Iterable[Job]) -> None:
-        """See QueueMember."""
         jobs = list(jobs)
         if not self._announces:
             self._begin(job for job in jobs if job.records.is_suspect)
@@ -84,7 +82,6 @@ class MemberJobs:
         self._tell(pb.GroupMessage(jobs=given))
 
     def lose(self, jobs: Iterable[Job]) -> None:
-        """See QueueMember."""
         ranges = self._ranges(jobs)
         if ranges:
             self._tell(pb.GroupMessage(lost_jobs=pb.JobRanges(ranges=ranges)))
@@ -92,7 +89,6 @@ class MemberJobs:
     # For the session.
 
     async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:
-        """See Holdings."""
         if not self._keeper.is_attached(self):
             return None
         found = self._keeper.dispatcher(self.group_id)
@@ -118,7 +114,6 @@ class MemberJobs:
         return None
 
     def news(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
-        """See Holdings."""
         news, self._news = self._news, []
         answers = [message for message in news if message.HasField("settled")]
         others = [message for message in news if not message.HasField("settled")]
