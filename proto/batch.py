@@ -213,7 +213,7 @@ def encode_batch(
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
     """Return header and body of a batch of at least one record; producer fields are left for the caller."""
     if not records:
-        raise BadBatch("a batch holds at least one record")
+        raise BadBatch("a batch must contain at least one record")
     _check_record_sizes((record.size for record in records), max_record_bytes)
     return encode_columns(
         [record.value for record in records],
@@ -300,7 +300,7 @@ def encode_values(
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
     """Return the batch of records that have nothing but a value and one common time: 36 us per 1,000."""
     if not values:
-        raise BadBatch("a batch holds at least one record")
+        raise BadBatch("a batch must contain at least one record")
     _check_record_sizes(map(len, values), max_record_bytes)
     return seal(
         batch_pb2.BatchBody(values=values), len(values), timestamp_ms, timestamp_ms, codec, max_batch_bytes
@@ -320,9 +320,11 @@ def check_batch_header(
         raise BadBatch(f"encoding: expected {ENCODING_COLUMNS}, got {header.encoding}")
     _check_known(header)
     if header.span != header.count:
-        raise BadBatch(f"span: a producer's batch covers its {header.count} records, got {header.span}")
+        raise BadBatch(
+            f"span: expected the record count ({header.count}) in a produced batch, got {header.span}"
+        )
     if header.offset_deltas:
-        raise BadBatch("offset_deltas: a producer's batch has none")
+        raise BadBatch("offset_deltas: must be empty in a produced batch")
     _check_body(header, body)
 
 
@@ -461,7 +463,7 @@ def _pack(codec: batch_pb2.Codec, body: bytes, min_bytes: int) -> tuple[batch_pb
     if codec == batch_pb2.CODEC_NONE or len(body) < _MIN_COMPRESSED_BYTES:
         return batch_pb2.CODEC_NONE, body
     if codec not in _CODECS:
-        raise BadBatch(f"codec: unknown: {codec}")
+        raise BadBatch(f"codec: unknown codec {codec}")
     packed = compress(codec, body)
     return (codec, packed) if min_bytes <= len(packed) < len(body) else (batch_pb2.CODEC_NONE, body)
 
@@ -491,9 +493,11 @@ def _check_known(header: batch_pb2.BatchHeader) -> None:
     if header.encoding not in (ENCODING_COLUMNS, ENCODING_KAFKA, ENCODING_MERGED):
         raise BadBatch(f"encoding: expected {ENCODING_COLUMNS} to {ENCODING_MERGED}, got {header.encoding}")
     if header.key_id:
-        raise BadBatch(f"key_id: expected a plain body, got one encrypted with key {header.key_id:08x}")
+        raise BadBatch(
+            f"key_id: expected an unencrypted body, got one encrypted with key {header.key_id:08x}"
+        )
     if header.codec not in _CODECS:
-        raise BadBatch(f"codec: unknown: {header.codec}")
+        raise BadBatch(f"codec: unknown codec {header.codec}")
     if not 1 <= header.count <= header.span:
         raise BadBatch(f"count: expected 1 to span ({header.span}), got {header.count}")
 
@@ -530,7 +534,7 @@ def _part(
     if not nulls:
         return column[first:last]
     if len(nulls) > len(column) or nulls[-1] >= len(column):
-        raise BadBatch(f"{name}: expected rising positions below {len(column)}")
+        raise BadBatch(f"{name}: expected increasing positions below {len(column)}")
     inside = [each - first for each in nulls[bisect_left(nulls, first) : bisect_left(nulls, last)]]
     return _with_nulls(column[first:last], inside, name)
 
@@ -559,4 +563,4 @@ def _check_positions(positions: Sequence[int], count: int, name: str) -> None:
     positions = positions[:]  # a list: protobuf hands out single items slowly
     rises = all(map(lt, positions, positions[1:]))
     if not rises or (positions and not 0 <= positions[0] <= positions[-1] < count):
-        raise BadBatch(f"{name}: expected rising positions below {count}")
+        raise BadBatch(f"{name}: expected increasing positions below {count}")

@@ -52,7 +52,9 @@ def _decompress_zstd(body: bytes, limit: int) -> bytes:
         # The library ignores max_output_size if the frame states a size: look at that first.
         size: int = zstandard.frame_content_size(body)
         if not 0 <= size <= limit:
-            raise BadBody(f"expected one zstd frame that states at most {limit} bytes, got {size}")
+            raise BadBody(
+                f"expected one zstd frame with a declared size of at most {limit} bytes, got {size}"
+            )
         decompressor = zstandard.ZstdDecompressor()
         unpacked: bytes = decompressor.decompress(body, max_output_size=limit, allow_extra_data=False)
     except zstandard.ZstdError as error:
@@ -63,7 +65,7 @@ def _decompress_zstd(body: bytes, limit: int) -> bytes:
 @cache
 def lz4_frame() -> Any:
     """Return the module lz4.frame. Raises MissingExtra."""
-    require("compression", "a batch under lz4", "lz4")
+    require("compression", "lz4 compression", "lz4")
     import lz4.frame
 
     return lz4.frame
@@ -72,7 +74,7 @@ def lz4_frame() -> Any:
 @cache
 def zstandard_module() -> Any:
     """Return the module zstandard. Raises MissingExtra."""
-    require("compression", "a batch under zstd", "zstandard")
+    require("compression", "zstd compression", "zstandard")
     import zstandard
 
     return zstandard

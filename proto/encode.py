@@ -92,9 +92,9 @@ def read_varint(data: bytes, position: int) -> tuple[int, int]:
         value |= (byte & 0x7F) << shift
         if byte <= 0x7F:
             if value >> _VARINT_BITS or (byte == 0 and shift):
-                raise ValueError("a number is longer than it has to be, or does not fit 64 bits")
+                raise ValueError("a varint is not minimally encoded, or exceeds 64 bits")
             return value, position
         shift += 7
         if shift >= _VARINT_BITS + 6:
-            raise ValueError("a number does not fit 64 bits")
-    raise ValueError("the bytes end within a number")
+            raise ValueError("a varint exceeds 64 bits")
+    raise ValueError("a varint is truncated")

@@ -53,4 +53,4 @@ def missing_extra(error: ImportError) -> MissingExtra | None:
 
 def _missing(extra: str, purpose: str, modules: list[str]) -> MissingExtra:
     line = f'pip install "quorumlog[{extra}]"'
-    return MissingExtra(f"{purpose} needs {', '.join(modules)}, not installed here: {line}", name=modules[0])
+    return MissingExtra(f"{purpose} requires {', '.join(modules)} (not installed): {line}", name=modules[0])

@@ -101,9 +101,9 @@ def _ours(cluster: str, uris: list[str]) -> Identity:
     for uri in uris:
         match = _URI.fullmatch(uri)
         if match is None or match[2] not in names or not is_name(match[3]):
-            raise BadIdentity(f"the certificate has a URI that means nothing here: {uri[:100]!r}")
+            raise BadIdentity(f"the certificate has an unrecognized URI: {uri[:100]!r}")
         if match[1] != cluster:
-            raise BadIdentity(f"the certificate is of cluster {match[1][:64]!r}")
+            raise BadIdentity(f"the certificate belongs to cluster {match[1][:64]!r}")
         names[match[2]].append(match[3])
     holders = names["node"] + names["client"]
     if len(holders) != 1 or (names["node"] and names["role"]):

@@ -92,7 +92,7 @@ def text_of(content: bytes) -> str:
     """Return the text of a whole file, with LF for every kind of line end. Raises BadText."""
     content = utf8_of(content).replace(b"\r", b"\n")
     if b"\0" in content:
-        raise BadText("it has null bytes, as binary files and UTF-16 without a BOM do: save it as UTF-8")
+        raise BadText("it contains null bytes, so it is binary or UTF-16 without a BOM; save it as UTF-8")
     try:
         return content.decode()
     except UnicodeDecodeError as error:

@@ -64,7 +64,7 @@ class Token(bytes):
                 padded = given.encode("ascii") + b"=" * (-len(given) % 4)
                 given = b64decode(padded, altchars=b"-_", validate=True)
             except (UnicodeEncodeError, binascii.Error) as error:
-                raise BadToken(f"not the text form of a token: {error}") from None
+                raise BadToken(f"not a valid session token: {error}") from None
         token = cls(given)
         token.indexes()
         return token
@@ -99,7 +99,7 @@ class Token(bytes):
             except ValueError as error:
                 raise BadToken(f"token: {error}") from None
             if not next_group <= group < RAFT_GROUPS_MAX:
-                raise BadToken(f"token: expected a raft group from {next_group} on, got {group}")
+                raise BadToken(f"token: expected a Raft group of at least {next_group}, got {group}")
             found[group], next_group = index, group + 1
         return found
 
@@ -114,7 +114,7 @@ class Token(bytes):
         if newer is not None:
             return newer
         if self.birth_id and theirs.birth_id and self.birth_id != theirs.birth_id:
-            raise BadToken("the tokens are of different clusters")
+            raise BadToken("the tokens belong to different clusters")
         indexes = self.indexes()
         for group, index in theirs.indexes().items():
             indexes[group] = max(index, indexes.get(group, 0))

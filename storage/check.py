@@ -171,7 +171,11 @@ class LogCheck:
             source.require(found == neighbours.previous, 0, reason)
         compared = without_slots(page)
         fields = header.encode(self._identity)
-        source.require(compared == fields.ljust(len(compared), b"\0"), len(fields), "header page: not zero")
+        source.require(
+            compared == fields.ljust(len(compared), b"\0"),
+            len(fields),
+            "header page: the padding is not zero",
+        )
         self.verified = self._position = SEGMENT_HEADER_BYTES
         return header
 
@@ -194,7 +198,9 @@ class LogCheck:
             raise self._bad(bad, start) from bad
         starts = bool(frame.flags & STARTS_SEGMENT)
         if starts != (self.count == 0):
-            raise self._source.damaged(start, f"starts a segment: expected {not starts}, got {starts}", index)
+            raise self._source.damaged(
+                start, f"segment-start flag: expected {not starts}, got {starts}", index
+            )
 
     def _check_payload(self, frame: FrameHeader, start: int) -> Steps:
         left, crc = frame.length, 0
@@ -321,7 +327,7 @@ def check_view(source: Source, base: int, next_base: int) -> Steps:
         end += count * VIEW_ROW.size
         end += (next_offset - first) * VIEW_ROW_NUMBER.size
         crc = yield from source.sum_up(position, end)
-        source.require(crc == stated, position, f"tables crc: {stated:#010x} stated, got {crc:#010x}")
+        source.require(crc == stated, position, f"tables crc: expected {stated:#010x}, got {crc:#010x}")
     source.require(end == size, end, f"size: expected {end}, got {size}")
 
 
@@ -332,4 +338,6 @@ def check_state(source: Source, base: int) -> Steps:
     size, expected = source.file.size(), STATE_HEADER_BYTES + header.size
     source.require(size == expected, 0, f"size: expected {expected}, got {size}")
     crc = yield from source.sum_up(STATE_HEADER_BYTES, size)
-    source.require(crc == header.crc, STATE_HEADER_BYTES, f"crc: {header.crc:#010x} stated, got {crc:#010x}")
+    source.require(
+        crc == header.crc, STATE_HEADER_BYTES, f"crc: expected {header.crc:#010x}, got {crc:#010x}"
+    )

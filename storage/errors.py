@@ -34,7 +34,7 @@ class OutOfLog(StorageError):
     """The log does not hold the entry."""
 
     def __init__(self, index: int, first: int, last: int) -> None:
-        super().__init__(f"entry {index}: the log holds {first} to {last}")
+        super().__init__(f"entry {index} is out of range: the log holds {first} to {last}")
         self.index = index
         self.first = first
         self.last = last

@@ -80,7 +80,7 @@ class Fences:
         """Raise Damaged if the file is fenced."""
         if self._fenced and (damage := self._fenced.get(SealedFile(base, suffix))) is not None:
             # A new exception each time: a handler adds its own traceback.
-            raise Damaged(damage.file, damage.position, damage.entry, f"fenced: {damage.reason}")
+            raise Damaged(damage.file, damage.position, damage.entry, f"quarantined: {damage.reason}")
 
     def lift(self, file: SealedFile) -> None:
         """The file is whole again."""

@@ -106,7 +106,7 @@ class Index:
         if missing <= 0:
             return
         if self._file is None:
-            raise NoSpace(f"index of segment {self.base}: there was no room to write it")
+            raise NoSpace(f"index of segment {self.base}: not enough disk space to write it")
         # Another leader's segments may hold more entries than ours would.
         self._capacity = _allocate(self._file, self._capacity + max(missing, self._capacity))
 

@@ -143,7 +143,7 @@ def _check_new_files(
         try:
             return directory.files.open(path, writable=False), path.name
         except FileNotFoundError as error:
-            reason = f"the file is missing, and the log is being replaced by one that begins at {base}"
+            reason = f"the file is missing, and a snapshot at entry {base} is being installed"
             raise Damaged(path.name, 0, None, reason) from error
 
     state, name = opened("state")
@@ -152,7 +152,7 @@ def _check_new_files(
     header = SegmentHeader.decode(log.pread(SEGMENT_HEADER_BYTES, 0), identity, base, name)
     expected = (manifest.first_ordinal, manifest.previous_term, manifest.previous_chain)
     if (header.ordinal, header.previous_term, header.previous_chain) != expected:
-        raise Damaged(name, 0, None, f"header: expected that of the manifest, {manifest}, got {header}")
+        raise Damaged(name, 0, None, f"header: expected {manifest} as in the manifest, got {header}")
 
 
 def write_manifest(directory: SegmentDirectory, identity: LogIdentity, manifest: Manifest) -> None:

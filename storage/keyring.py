@@ -83,7 +83,9 @@ class Keyring:
         try:
             plain = cipher.decrypt(nonce, memoryview(body)[_HEAD_BYTES:], head)
         except (InvalidTag, ValueError):  # ValueError: too short for a nonce
-            raise NotAuthentic(f"the encrypted batch at offset {row.base_offset} was altered") from None
+            raise NotAuthentic(
+                f"the encrypted batch at offset {row.base_offset} failed authentication: it was altered"
+            ) from None
         size = len(plain) - _U32.size
         (crc,) = _U32.unpack_from(plain, size)
         return row._replace(body_size=size, body_crc=crc, flags=row.flags & ~ROW_ENCRYPTED), plain[:size]

@@ -114,7 +114,7 @@ class Log(LogWriter):
             except Damaged as damage:
                 self.report(damage)
         if self.first_index != 1:
-            reason = f"there is no state to begin with, and entries before {self.first_index} were dropped"
+            reason = f"no usable snapshot, and the entries before {self.first_index} were deleted"
             for base in (self.first_index, self._newest_with_state()):
                 self.report(Damaged(file_name(base, "state"), 0, None, "the file is missing"))
             raise StateLost(file_name(self.first_index, "state"), 0, None, reason)

@@ -98,7 +98,15 @@ class Manifest:
         (stated,) = SUM.unpack_from(data, layout.size)
         actual = masked(crc32c(data[: layout.size]))
         if magic != MANIFEST_MAGIC or stated != actual:
-            raise Damaged(NAME, 0, None, f"magic {magic!r}, crc {stated:#010x} stated, got {actual:#010x}")
+            raise Damaged(
+                NAME,
+                0,
+                None,
+                (
+                    f"invalid magic or checksum: magic {magic!r}, expected crc {stated:#010x}, got "
+                    f"{actual:#010x}"
+                ),
+            )
         expected = 1 if is_first_version else MANIFEST_VERSION
         if version != expected:
             raise UnknownVersion(f"{NAME}: version: expected {expected}, got {version}")

@@ -79,7 +79,8 @@ class _Opening:
         if manifest.is_installing:
             finish_install(self._directory, self._identity, manifest)
             self._recovery.notes.append(
-                f"the log was being replaced, it begins at {manifest.first_base}: finished"
+                "completed the interrupted installation of a snapshot; the log starts at entry "
+                f"{manifest.first_base}"
             )
             listing, manifest = self._directory.list(), manifest.installed()
         self._remove_unwanted(listing, manifest.first_base)
@@ -102,12 +103,12 @@ class _Opening:
                 replace_file(self._files, self._group / MANIFEST_NAME, manifest.encode(self._identity))
             return manifest
         if not self._create:
-            raise Damaged(MANIFEST_NAME, 0, None, "the file is missing, and this is no new directory")
+            raise Damaged(MANIFEST_NAME, 0, None, "the file is missing, but the directory is not new")
         manifest = Manifest.initial(self._identity)
         if not listing.logs:
             self._make_first_segment(listing, manifest)
         elif not self._is_new(listing):
-            raise Damaged(MANIFEST_NAME, 0, None, "the file is missing, and the log is not empty")
+            raise Damaged(MANIFEST_NAME, 0, None, "the file is missing, but the log is not empty")
         # Last: once there is a manifest, a log without segments is a damaged one.
         replace_file(self._files, self._group / MANIFEST_NAME, manifest.encode(self._identity))
         return manifest
@@ -156,7 +157,12 @@ class _Opening:
                 raise Damaged(file_name(base, "log"), 0, base, "the segment's log file is missing")
         if bases[-1] in listing.views:  # and a view only when another segment has begun
             name = file_name(bases[-1], "view")
-            raise Damaged(name, 0, None, "the segment after it is missing: only the last one has no view")
+            raise Damaged(
+                name,
+                0,
+                None,
+                "the next segment is missing: this one has an offset index, so it is not the last",
+            )
 
     def _check_count(self, bases: tuple[int, ...], manifest: Manifest, last: SegmentHeader) -> None:
         expected = last.ordinal - manifest.first_ordinal + 1
@@ -173,6 +179,7 @@ class _Opening:
                 self._recovery.fenced.append(Damaged(missing, 0, header.previous_base, reason))
         if not self._recovery.fenced:
             reason = (
-                f"first ordinal: {manifest.first_ordinal} does not fit the last segment's, {last.ordinal}"
+                f"first ordinal: {manifest.first_ordinal} is inconsistent with the last segment's, "
+                f"{last.ordinal}"
             )
             self._recovery.fenced.append(Damaged(MANIFEST_NAME, 0, None, reason))

@@ -64,14 +64,14 @@ class LastSegment:
         self._header = SegmentHeader.decode(page, identity, base, self._name)
         self._slots = ReadSlots(page, base)
         if self._slots.bad_count == len(SYNCED_SLOT_POSITIONS):
-            raise Damaged(self._name, SYNCED_SLOT_POSITIONS[0], None, "both synced slots are bad")
+            raise Damaged(self._name, SYNCED_SLOT_POSITIONS[0], None, "both sync watermark slots are corrupt")
         if self._slots.bad_count:
-            recovery.notes.append(f"{self._name}: one synced slot is bad")
+            recovery.notes.append(f"{self._name}: one sync watermark slot is corrupt")
         said, found = decode_stamp(page, base), self._file.stamp()
         if said.differs(found):
-            recovery.copied = f"{self._name} is {found}; it says that it is {said}"
+            recovery.copied = f"{self._name} is {found}, but its header records {said}"
         if self._slots.is_followed:
-            reason = "the segment after it is missing: the synced slots say that there is one"
+            reason = "the next segment is missing, although the sync watermark records it"
             raise Damaged(self._name, SYNCED_SLOT_POSITIONS[0], None, reason)
 
     def open(self, options: LogOptions) -> ActiveSegment:
@@ -116,7 +116,7 @@ class LastSegment:
         found = scan(self._file, self._name, self._header, self._size, fence)
         last = self._base + len(found.slots) - 1
         if last < self._covered and not found.damage:
-            reason = f"the log ends at entry {last}, a state file covers entry {self._covered}"
+            reason = f"the log ends at entry {last}, but a snapshot covers entry {self._covered}"
             found.damage.append(Damaged(self._name, found.end, last + 1, reason))
         active = self._segment(self._index_of(found, capacity), found.end, self._size, *_last(found))
         if found.damage:

@@ -69,7 +69,7 @@ def scan(
         if not intact:
             if found.end >= fence:
                 break
-            reason = f"payload: not of the crc {frame.payload_crc:#010x} that its header states"
+            reason = f"payload: does not match the crc {frame.payload_crc:#010x} in its header"
             found.damage.append(Damaged(name, found.end, index, reason))
         found.slots.append((found.end, frame.size, frame.term))
         found.end += frame.size
@@ -83,7 +83,7 @@ def _next_frame(window: Window, found: ScanResult, index: int, base: int) -> Fra
     check_link(frame, found.end, index, found.last_chain, found.last_term)
     starts = bool(frame.flags & STARTS_SEGMENT)
     if starts != (index == base):
-        raise BadFrame(found.end, "starts a segment", index == base, starts)
+        raise BadFrame(found.end, "segment-start flag", index == base, starts)
     return frame
 
 

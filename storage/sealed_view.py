@@ -101,10 +101,12 @@ class ViewHeader(NamedTuple):
         _require(magic == VIEW_MAGIC, name, 0, f"magic: expected {VIEW_MAGIC!r}, got {magic!r}")
         (header_sum,) = SUM.unpack_from(data, VIEW_HEADER.size)
         actual = masked(crc32c(data[: VIEW_HEADER.size]))
-        _require(header_sum == actual, name, 0, f"header crc: {header_sum:#010x} stated, got {actual:#010x}")
+        _require(
+            header_sum == actual, name, 0, f"header crc: expected {header_sum:#010x}, got {actual:#010x}"
+        )
         if version != VERSION:
             raise UnknownVersion(f"{name}: version: expected {VERSION}, got {version}")
-        _require(stated == size, name, 0, f"size: {stated} stated, got {size}")
+        _require(stated == size, name, 0, f"size: expected {stated}, got {size}")
         return cls(base, next_base, first, last, count, crc, times_crc, flags)
 
     @property
@@ -118,7 +120,7 @@ class ViewHeader(NamedTuple):
         size = self.partitions * VIEW_DIRECTORY.size
         parts = data[:size], data[size:]
         for crc, actual in zip((self.directory_crc, self.timestamps_crc), map(crc32c, parts), strict=True):
-            reason = f"directory crc: {crc:#010x} stated, got {actual:#010x}"
+            reason = f"directory crc: expected {crc:#010x}, got {actual:#010x}"
             _require(crc == actual, name, VIEW_HEADER_BYTES, reason)
         return parts
 
@@ -160,7 +162,12 @@ class SealedView:
         size = len(self._data)
         header = ViewHeader.decode(self._read(0, min(size, VIEW_HEADER_BYTES)), size, self._name)
         end = VIEW_HEADER_BYTES + header.directory_bytes
-        _require(end <= size, self._name, VIEW_HEADER_BYTES, f"directory: ends at {end} of {size}")
+        _require(
+            end <= size,
+            self._name,
+            VIEW_HEADER_BYTES,
+            f"directory: ends at position {end}, beyond the file size {size}",
+        )
         data = self._read(VIEW_HEADER_BYTES, header.directory_bytes)
         self._directory, timestamps = header.split_directory(data, self._name)
         self._largest_ms = memoryview(timestamps).cast("q")
@@ -309,11 +316,16 @@ class SealedView:
             end += (next_offset - first_offset) * VIEW_ROW_NUMBER.size
         size = len(self._data)
         fits = position <= rows_end <= end <= size
-        _require(fits, self._name, position, f"tables: {position} to {rows_end} to {end} of {size}")
+        _require(
+            fits,
+            self._name,
+            position,
+            f"tables: invalid bounds {position}, {rows_end}, {end} in a file of {size} bytes",
+        )
         rows, numbers = self._data[position:rows_end], self._data[rows_end:end]
         copied = memoryview(read(position, end - position))
         actual = crc32c(copied)
-        _require(crc == actual, self._name, position, f"tables crc: {crc:#010x} stated, got {actual:#010x}")
+        _require(crc == actual, self._name, position, f"tables crc: expected {crc:#010x}, got {actual:#010x}")
         tables = Tables(first_offset, rows, None if self._has_holes else numbers.cast("I"))
         copied, starts = copied[: len(rows)], range(0, len(rows), _BLOCK_BYTES)
         return tables, array("I", [crc32c(copied[start : start + _BLOCK_BYTES]) for start in starts])

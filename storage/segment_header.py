@@ -57,7 +57,10 @@ class SegmentHeader:
         (stated,) = SUM.unpack_from(page, SEGMENT_HEADER.size)
         actual = masked(crc32c(page[: SEGMENT_HEADER.size]))
         if magic != SEGMENT_MAGIC or stated != actual:
-            reason = f"header: magic {magic!r}, crc {stated:#010x} stated, got {actual:#010x}"
+            reason = (
+                f"header: invalid magic or checksum: magic {magic!r}, expected crc {stated:#010x}, got "
+                f"{actual:#010x}"
+            )
             raise Damaged(name, 0, None, reason)
         if version != VERSION:
             raise UnknownVersion(f"{name}: version: expected {VERSION}, got {version}")

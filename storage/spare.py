@@ -57,7 +57,7 @@ class Spare:
         free = self._directory.files.free_bytes(self._directory.path)
         reserve = 0 if urgent else self._options.reserve_bytes
         if free - size < reserve:
-            raise NoSpace(f"{size} bytes, with {reserve} in reserve: only {free} are free")
+            raise NoSpace(f"need {size} bytes plus a reserve of {reserve}, but only {free} are free")
 
     def prepare(self, min_size: int, urgent: bool) -> None:
         """Make sure that files are ready, with `min_size` bytes of log. Raises NoSpace or SyncFailed."""

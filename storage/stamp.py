@@ -51,7 +51,7 @@ class Stamp:
         return self != NO_STAMP
 
     def __str__(self) -> str:
-        return f"inode {self.inode}, born {self.born_ns / 1e9:.3f}"
+        return f"inode {self.inode}, created {self.born_ns / 1e9:.3f}"
 
     def differs(self, other: Stamp) -> bool:
         """Do both say something, and not the same?"""

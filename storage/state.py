@@ -32,7 +32,10 @@ class StateHeader:
         (stated,) = SUM.unpack_from(data, STATE_HEADER.size)
         actual = masked(crc32c(data[: STATE_HEADER.size]))
         if magic != STATE_MAGIC or stated != actual:
-            reason = f"magic {magic!r}, header crc {stated:#010x} stated, got {actual:#010x}"
+            reason = (
+                f"header: invalid magic or checksum: magic {magic!r}, expected crc {stated:#010x}, got "
+                f"{actual:#010x}"
+            )
             raise Damaged(name, 0, None, reason)
         if version != VERSION:
             raise UnknownVersion(f"{name}: version: expected {VERSION}, got {version}")
@@ -85,4 +88,4 @@ class StateFile:
 
 def _check_crc(stated: int, actual: int, name: str) -> None:
     if stated != actual:
-        raise Damaged(name, STATE_HEADER_BYTES, None, f"crc: {stated:#010x} stated, got {actual:#010x}")
+        raise Damaged(name, STATE_HEADER_BYTES, None, f"crc: expected {stated:#010x}, got {actual:#010x}")

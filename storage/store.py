@@ -45,7 +45,7 @@ class Store:
         position = self.end
         while taken != size:
             if taken <= 0:
-                raise OSError(errno.EIO, "a write took nothing")
+                raise OSError(errno.EIO, "a write call wrote 0 bytes")
             buffers = _without(buffers, taken)
             position += taken
             size -= taken
@@ -72,7 +72,7 @@ class Store:
         except OSError as error:
             if error.errno not in NO_SPACE_ERRORS:
                 raise SyncFailed(f"allocate: {error}") from error
-            raise NoSpace(f"{size - self.allocated} more bytes: {error}") from error
+            raise NoSpace(f"cannot allocate {size - self.allocated} more bytes: {error}") from error
         self.allocated = size
 
     def cut(self, end: int) -> None:

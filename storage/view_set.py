@@ -209,7 +209,10 @@ class ViewSet:
         """
         first = self.first_logged_offset(topic_id, partition)
         if offset < first:
-            raise NotHere(f"offsets {offset} to {first - 1} of topic {topic_id}/{partition} are not here yet")
+            raise NotHere(
+                f"offsets {offset} to {first - 1} of topic {topic_id}/{partition} have not been backfilled "
+                "to this node yet"
+            )
 
     def is_archived(self, topic_id: int, partition: int, offset: int) -> bool:
         """Is the offset read from the archive, which may have left its record out?"""

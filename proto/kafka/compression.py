@@ -109,7 +109,7 @@ def _unzstd(data: bytes, limit: int) -> bytes:
 
 @cache
 def _cramjam() -> Any:
-    require("compression", "a batch under snappy", "cramjam")
+    require("compression", "snappy compression", "cramjam")
     import cramjam
 
     return cramjam

@@ -122,10 +122,13 @@ def _read_records(records: Records, count: int) -> None:
         if headers:
             header_count += headers
             if headers < 0 or header_count > HEADERS_MAX:
-                raise BadBody(f"record {position}: a batch has 0 to {HEADERS_MAX} headers")
+                raise BadBody(f"record {position}: expected 0 to {HEADERS_MAX} headers in a batch")
             records.headers[position], at = _read_headers(data, at, headers)
         if at != end:
-            raise BadBody(f"record {position}: its length is {size}, and its fields take {size + at - end}")
+            raise BadBody(
+                f"record {position}: the declared length is {size} bytes, but its fields take "
+                f"{size + at - end}"
+            )
         records.ends.append(end)
         records.keys.append(key)
         records.values.append(value)

@@ -80,7 +80,7 @@ class Splitter:
         while end - at >= HEADER.size:
             size, kind, call = HEADER.unpack_from(data, at)
             if size > self.limit:
-                raise BadFrame(f"a frame of {size} bytes")
+                raise BadFrame(f"frame too large: {size} bytes")
             begin = at + HEADER.size
             if begin + size > end:
                 self._needed = HEADER.size + size

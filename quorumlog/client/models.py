@@ -59,9 +59,9 @@ def _msgspec_codec(model: type) -> tuple[Callable[[Any], bytes], Callable[[bytes
     try:
         import msgspec
     except ImportError as error:
-        message = f"{model.__name__}: dataclasses need msgspec, not installed here: pip install msgspec"
+        message = f"{model.__name__}: dataclasses require msgspec (not installed): pip install msgspec"
         raise MissingExtra(message) from error
     try:
         return msgspec.json.encode, msgspec.json.Decoder(model).decode
     except TypeError as error:
-        raise WrongType(f"{model.__name__} cannot be read from JSON: {error}") from error
+        raise WrongType(f"{model.__name__} cannot be decoded from JSON: {error}") from error

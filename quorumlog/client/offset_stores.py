@@ -107,7 +107,9 @@ class _Offsets:
 
     def _fenced(self, place: TopicPartition) -> GroupFenced:
         name = f"{place.topic}/{place.partition}"
-        return GroupFenced(f"{name}: another consumer of {self._group} has it: undo the transaction")
+        return GroupFenced(
+            f"{name} was reassigned to another consumer of {self._group}; roll back the transaction"
+        )
 
     def _last(self, records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, Mark]:
         """Return the mark after the last record of each partition. Raises GroupFenced."""

@@ -393,7 +393,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """Wait for the next record and return it. Raises ClientClosed once the consumer has reached `end`."""
         for record in iter(self.__next__, None):
             return record
-        raise ClientClosed("the consumer has read up to its end")
+        raise ClientClosed("the consumer has reached its end offsets")
 
     def getmany(self, timeout_ms: int | None = None, max_records: int = 500) -> list[Record[K, V]]:
         """Return up to `max_records` records, or [] if none arrives within `timeout_ms`.

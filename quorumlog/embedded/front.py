@@ -122,7 +122,7 @@ class LocalFront:
 
         async def dismiss(group_id: int, member_ids: list[int]) -> None:
             leaving = entry_pb2.LeaveGroup(
-                group_id=group_id, member_ids=member_ids, reason="its process ended"
+                group_id=group_id, member_ids=member_ids, reason="its process exited"
             )
             with suppress(Refusal, RaftError):  # as on a full disk: then their leases run out
                 await run_alone(raft_group, entry_pb2.Operation(leave_group=leaving), _DISMISS_S)
@@ -208,7 +208,7 @@ class LocalFront:
         elif service in ABILITIES:
             serves = ABILITIES[service](self._raft_group.consensus)
         else:
-            raise Refusal(Reason.BAD_REQUEST, f"service: unknown: {service!r}")
+            raise Refusal(Reason.BAD_REQUEST, f"service: unknown service {service!r}")
         status = (
             health_pb2.HealthCheckResponse.SERVING if serves else health_pb2.HealthCheckResponse.NOT_SERVING
         )

@@ -40,7 +40,7 @@ class LocalLink:
         except TimeoutError:
             if self._closed:
                 raise ClientClosed("the client was closed") from None
-            cause = "no response in time"
+            cause = "request timed out"
             raise Timeout(cause, attempts=[Attempt(target.address, cause)]) from None
         except Exception as error:
             raise refusal_for(error, target.address) from error

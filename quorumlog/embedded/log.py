@@ -125,7 +125,7 @@ class AsyncEmbeddedLog(AsyncClient):
                 self._fork.cleanup()
         if failure.done() and not was_told:
             # The last sync: under a weak policy acknowledged records depend on it.
-            raise LogFailed(f"the log has failed while it was closed: {failure.result()[1]}")
+            raise LogFailed(f"the log failed while closing: {failure.result()[1]}")
 
 
 class EmbeddedLog(Client):

@@ -90,7 +90,9 @@ async def start(
         if others:
             await node.stop()
             names = ", ".join(sorted(others))
-            raise errors.DirectoryRefused(f"{path}: a cluster with {names}: start it with `quorumlog serve`")
+            raise errors.DirectoryRefused(
+                f"{path}: the directory belongs to a cluster with {names}; start it with `quorumlog serve`"
+            )
         try:
             for directory, log in opened:
                 if directory.copied:  # a copy is another log from now on
@@ -110,7 +112,7 @@ def _documented_errors(path: Path) -> Iterator[None]:
     try:
         yield
     except Locked as error:
-        raise errors.DirectoryLocked(f"{path}: another process, or this one, has it open") from error
+        raise errors.DirectoryLocked(f"{path}: the log is already open in this or another process") from error
     except (CannotOpen, DirectoryRefused, UnknownEntry) as error:
         raise errors.DirectoryRefused(str(error)) from error
     except (Damaged, DamagedHardState) as error:
@@ -153,9 +155,7 @@ def _config(path: Path, node_id: str, cluster: str, settings: Mapping[str, objec
     source = "settings"
     for key in settings:
         if key.startswith(_NOT_HERE):
-            raise ConfigError(
-                source, key, "is for `quorumlog serve`: a log within a program has no such thing"
-            )
+            raise ConfigError(source, key, "applies only to `quorumlog serve`, not to an embedded log")
     own = {
         "node_id": node_id,
         "cluster": cluster,

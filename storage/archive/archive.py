@@ -148,7 +148,7 @@ class Archive:
 
     def _require(self, sum_: int) -> None:
         if sum_ not in self._here:
-            raise NotHere(f"{archive_file(sum_).name} is not here yet")
+            raise NotHere(f"{archive_file(sum_).name} has not been copied to this node yet")
         self._fences.check(sum_, SUFFIX)
 
     def _opened(self, sum_: int) -> BatchFile:
@@ -298,4 +298,4 @@ def _check_sum(source: Source, expected: int) -> Steps:
         position += len(data)
         yield len(data)
     actual = int.from_bytes(sum_.digest(), "little")
-    source.require(actual == expected, 0, f"sum: expected {expected}, got {actual}")
+    source.require(actual == expected, 0, f"checksum: expected {expected}, got {actual}")

@@ -45,11 +45,11 @@ class BatchFile:
         file = files.open(path, writable=False)
         size = file.size()
         if size < ARCHIVE_HEADER_BYTES + ARCHIVE_FOOTER_BYTES:
-            raise Damaged(path.name, 0, None, f"size: {size} bytes are no archive file")
+            raise Damaged(path.name, 0, None, f"size: {size} bytes is too small for an archive file")
         header = _checked(file, path.name, 0, ARCHIVE_HEADER.size)
         magic, version, _, _, *origin = ARCHIVE_HEADER.unpack(header)
         if (magic, version) != (ARCHIVE_MAGIC, VERSION):
-            raise Damaged(path.name, 0, None, f"magic and version: got {magic!r}, {version}")
+            raise Damaged(path.name, 0, None, f"unexpected magic {magic!r} or version {version}")
         end = size - ARCHIVE_FOOTER_BYTES
         (position,) = ARCHIVE_FOOTER.unpack(_checked(file, path.name, end, ARCHIVE_FOOTER.size))
         view = SealedView(file.map(size)[position:end], path.name, report, (file, position))
@@ -87,7 +87,7 @@ def _checked(file: File, name: str, position: int, size: int) -> bytes:
     data = read_exactly(file, name, position, size + SUM.size)
     (stated,) = SUM.unpack_from(data, size)
     if stated != (actual := masked(crc32c(data[:size]))):
-        raise Damaged(name, position + size, None, f"crc: {stated:#010x} stated, got {actual:#010x}")
+        raise Damaged(name, position + size, None, f"crc: expected {stated:#010x}, got {actual:#010x}")
     return data[:size]
 
 

@@ -68,7 +68,7 @@ class _Products:
             return None
         row, body = self._ready.popleft()
         if (row.append_time_ms, row.raft_index) != (source.append_time_ms, source.raft_index):
-            raise Differs(f"the batch at {row.base_offset} has another append time or raft index")
+            raise Differs(f"the batch at offset {row.base_offset} has a different append time or Raft index")
         return row, body
 
 
@@ -94,7 +94,8 @@ class Comparison:
             for newest in self._newest.values():
                 if not newest.is_there and not newest.may_go:
                     raise Differs(
-                        f"partition {partition}: the newest record of a key, at {newest.offset}, is missing"
+                        f"partition {partition}: the newest record of a key, at offset {newest.offset}, is "
+                        "missing"
                     )
 
     def _compare(self, partition: int, first: int) -> Iterator[int]:
@@ -110,7 +111,9 @@ class Comparison:
                 self._check(row, body, products.take(row), set(within(row, redacted)), first)
             yield len(data)
         if (left := products.peek()) is not None:
-            raise Differs(f"partition {partition}: nothing is known of the batch at {left.base_offset}")
+            raise Differs(
+                f"partition {partition}: the batch at offset {left.base_offset} is not in the source"
+            )
 
     def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int], first: int) -> None:
         """`first`: the records before this offset were trimmed."""
@@ -121,7 +124,7 @@ class Comparison:
         columns = decode_checked_batch(row.header(), body)
         there = range(row.count) if is_same else _positions(row, columns, found)
         if any(row.base_offset + columns.offset_deltas[position] in redacted for position in there):
-            raise Differs(f"a redacted record of the batch at {row.base_offset} is still there")
+            raise Differs(f"the batch at offset {row.base_offset} still contains a redacted record")
         unwanted = {*redacted, *range(row.base_offset, first)}
         if is_compacted:
             self._follow(row, columns, there, unwanted)
@@ -131,7 +134,7 @@ class Comparison:
             position not in there and row.base_offset + delta not in unwanted
             for position, delta in enumerate(columns.offset_deltas)
         ):
-            raise Differs(f"records of the batch at {row.base_offset} are missing")
+            raise Differs(f"records of the batch at offset {row.base_offset} are missing")
 
     def _follow(
         self, row: BatchRow, columns: BatchColumns, there: Collection[int], unwanted: Set[int]
@@ -148,11 +151,14 @@ class Comparison:
             offset = row.base_offset + columns.offset_deltas[position]
             if key is None:
                 if not is_there and offset not in unwanted:
-                    raise Differs(f"the record at {offset} has no key, and is missing")
+                    raise Differs(f"the keyless record at offset {offset} is missing")
                 continue
             before = self._newest.get(key)
             if before is not None and before.is_there:
-                raise Differs(f"the record at {before.offset} has a later one of its key, at {offset}")
+                raise Differs(
+                    f"the record at offset {before.offset} was retained, although offset {offset} has a "
+                    "newer record with its key"
+                )
             may_go = offset in unwanted or (tombstones_go and columns.values[position] is None)
             self._newest[key] = _Newest(offset, is_there, may_go)
 
@@ -172,9 +178,11 @@ def _positions(row: BatchRow, columns: BatchColumns, found: Batch | None) -> Col
     try:
         positions = [position_of[delta] for delta in kept.offset_deltas]
     except KeyError as error:
-        raise Differs(f"the batch at {row.base_offset} has a record more, {error} behind it") from error
+        raise Differs(
+            f"the batch at offset {row.base_offset} has an extra record at offset delta {error}"
+        ) from error
     if _columns(kept, range(len(kept))) != _columns(columns, positions):
-        raise Differs(f"the batch at {row.base_offset} has other records")
+        raise Differs(f"the batch at offset {row.base_offset} has different records")
     return set(positions)
 
 

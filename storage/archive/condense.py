@@ -42,7 +42,7 @@ def condense_all(
                 if done >= looked:
                     looked = done + _LOOK_BYTES
                     if archive.files.free_bytes(archive.path) < order.keep_free_bytes:
-                        raise NoSpace(f"less than {order.keep_free_bytes >> 20} MiB of the disk are free")
+                        raise NoSpace(f"less than {order.keep_free_bytes >> 20} MiB of disk space is free")
                 done += size
                 yield size
         except Damaged as damage:

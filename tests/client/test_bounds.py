@@ -78,7 +78,7 @@ async def test_input_past_a_limit_is_refused_at_once(log):
             await producer.submit("one", b"v", headers=itertools.repeat(("", b"")))
     with pytest.raises(UnknownPartition, match="at most 20000"):
         log.consumer("one", partitions=itertools.count())
-    with pytest.raises(InvalidRequest, match="a request holds"):
+    with pytest.raises(InvalidRequest, match="exceeds the request limit"):
         await log.describe_group("x" * 21_000_000)
     with pytest.raises(InvalidRequest, match="request: at most"):
         await log.describe_group("\N{SNOWMAN}" * 8_000_000)
@@ -100,7 +100,7 @@ async def test_a_slow_expression_leaves_out_only_its_slow_names(monkeypatch, cap
     await asyncio.sleep(0.05)
     assert not matching.done()
     assert await matching == await matcher.matching(names) == ["AAB", "ab"]
-    assert caplog.text.count("is left out") == 1
+    assert caplog.text.count("skipping topic") == 1
 
 
 @pytest.mark.integration

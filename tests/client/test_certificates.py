@@ -50,9 +50,9 @@ def test_bad_files_are_told_before_anything_is_dialled(authority: TestAuthority,
     bad = {
         "expired at": authority.client("late", now=EXPIRED),
         "not valid before": authority.client("early", now=NOT_YET),
-        "does not belong to the certificate": Tls(good.ca, good.cert, other.key),
+        "does not match the certificate": Tls(good.ca, good.cert, other.key),
         "is encrypted": encrypted(good, tmp_path),
-        "not a certificate and its key": Tls(good.ca, good.key, good.key),
+        "not a valid certificate and key": Tls(good.ca, good.key, good.key),
         "ca: .*not a certificate": Tls(good.key, good.cert, good.key),
     }
     for problem, tls in bad.items():

@@ -139,7 +139,7 @@ async def test_adding_waits_on_and_says_at_last_that_it_goes_on(cluster: FakeClu
         cluster.nodes["n1"].change_faults.extend([UNKNOWN] * 100)
         with pytest.raises(errors.OutcomeUnknown) as failed:
             await client.add_member("n5", "n5:9651", timeout_ms=200)
-        assert "as soon as it runs and has caught up" in failed.value.hint
+        assert "once it is running and has caught up" in failed.value.hint
 
 
 async def test_a_removal_whose_answer_was_lost_is_done(cluster: FakeCluster) -> None:

@@ -160,7 +160,7 @@ async def test_a_named_node_is_read_and_no_other(cluster: FakeCluster) -> None:
         with pytest.raises(errors.Unavailable) as gone:
             await consumer.getmany(timeout_ms=5000)
         assert {attempt.address for attempt in gone.value.attempts} == {cluster.nodes["n3"].address}
-        with pytest.raises(errors.UnknownOption, match="no node 'n9'; the cluster has n1, n2, n3"):
+        with pytest.raises(errors.UnknownOption, match="unknown node 'n9'; known nodes: n1, n2, n3"):
             await client.consumer("one", from_node="n9").start()
 
 

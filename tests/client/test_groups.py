@@ -232,7 +232,7 @@ async def test_a_commit_gives_up_in_the_end(log: AsyncEmbeddedLog) -> None:
         connection = consumer._group._connection
         connection.options = replace(connection.options, request_timeout_ms=200)
         open_, membership._stream._open = membership._stream._open, None
-        with pytest.raises(Unavailable, match="no connection to the leader"):
+        with pytest.raises(Unavailable, match="not connected to the leader"):
             await consumer.commit()
         membership._stream._open = open_
 
@@ -252,9 +252,9 @@ async def test_who_leaves_while_the_leader_changes_gives_back(log: AsyncEmbedded
 async def test_a_partition_of_another_consumer_cannot_be_committed(log: AsyncEmbeddedLog) -> None:
     async with log.consumer("one", group="billing") as consumer:
         await take(consumer, 1)
-        with pytest.raises(GroupFenced, match="orders/0 is not this consumer's"):
+        with pytest.raises(GroupFenced, match="orders/0 is not assigned to this consumer"):
             await consumer.commit({("orders", 0): 2})
-        with pytest.raises(GroupFenced, match="has it"):
+        with pytest.raises(GroupFenced, match="was reassigned"):
             await log.commit_offsets("billing", {ONE: 3})
 
 
@@ -465,9 +465,9 @@ async def test_a_topic_must_exist(log: AsyncEmbeddedLog) -> None:
 @pytest.mark.parametrize(
     ("options", "problem"),
     [
-        ({"end": "latest"}, "leave out end"),
-        ({"partitions": [0]}, "leave out end"),
-        ({"start": 17}, "a group begins at"),
+        ({"end": "latest"}, "cannot be combined with end"),
+        ({"partitions": [0]}, "cannot be combined with end"),
+        ({"start": 17}, "with a group, expected"),
         ({"commit": "never"}, "commit: expected"),
         ({"session_timeout_ms": 5}, "session_timeout_ms"),
     ],
@@ -484,14 +484,14 @@ async def test_without_a_group_there_is_nothing_to_commit(log: AsyncEmbeddedLog)
         with pytest.raises(UnknownOption, match="group='billing'"):
             await consumer.commit()
     async with log.consumer("one", group="billing") as consumer:
-        with pytest.raises(UnknownOption, match="shares out"):
+        with pytest.raises(UnknownOption, match="assigns the partitions itself"):
             await consumer.assign([ONE])
 
 
 async def test_misplaced_arguments_are_explained(
     log: AsyncEmbeddedLog, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with pytest.raises(UnknownOption, match="give it to the client"):
+    with pytest.raises(UnknownOption, match="set it on the client"):
         log.consumer("one", client_id="billing")  # type: ignore[call-arg]
     log.consumer("one", commit="manual")
     assert "commit='manual' has no effect without a group" in caplog.text
@@ -642,9 +642,9 @@ async def test_topics_that_match_a_regular_expression_come_and_go(
 
 
 async def test_a_regular_expression_is_for_groups_and_for_text(log: AsyncEmbeddedLog) -> None:
-    with pytest.raises(UnknownOption, match="give the consumer a group"):
+    with pytest.raises(UnknownOption, match="requires a consumer group"):
         log.consumer(re.compile("orders"))
-    with pytest.raises(WrongType, match="regular expression for str"):
+    with pytest.raises(WrongType, match="a str pattern"):
         log.consumer(re.compile(b"orders"), group="workers")  # type: ignore[arg-type]
 
 
@@ -671,7 +671,7 @@ async def test_quotas(log: AsyncEmbeddedLog, caplog: pytest.LogCaptureFixture) -
         for _ in range(3):
             await producer.send("one", bytes(50_000))
     assert asyncio.get_running_loop().time() >= began_s + 0.9, "a second is free, the third record waits"
-    assert "quota for this client held it back" in caplog.text
+    assert "throttled by a quota" in caplog.text
     await log.set_quota("embedded")
     assert len(await log.list_quotas()) == 1
 
@@ -689,7 +689,7 @@ async def test_how_long_records_wait(log: AsyncEmbeddedLog) -> None:
 
 async def test_a_consumer_subscribes_later_and_to_others(log: AsyncEmbeddedLog) -> None:
     consumer = log.consumer(group="billing", **IMPATIENT)
-    with pytest.raises(UnknownOption, match="name its topics"):
+    with pytest.raises(UnknownOption, match="requires at least one topic"):
         await consumer.getone()
     await consumer.subscribe(["one"])
     assert (await consumer.getone()).topic == "one"

@@ -96,7 +96,7 @@ def test_sql_offsets_raise_until_their_rows_are_deleted(path, written, is_old_ta
         assert save(log, store, 2) == [b"lost", b"lost"]
     roll_back(path, *[b"other"] * written)
     with quorumlog.open(path) as log:
-        with pytest.raises(WrongCluster, match="of another history"):
+        with pytest.raises(WrongCluster, match="a different history"):
             save(log, store, 1)
         with closing(store._connect()) as database, database:
             database.execute("delete from quorumlog_offsets where consumers = 'bar'")

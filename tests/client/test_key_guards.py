@@ -30,7 +30,7 @@ async def put_if_unchanged(log: AsyncClient, key: str, offset: int) -> None:
 
 async def test_a_guard_sees_the_keys_of_any_producer(log: AsyncClient) -> None:
     async with log.producer(compression_type="zstd") as producer:
-        await producer.send("users", b"without a key")
+        await producer.send("users", b"requires a key")
         await producer.send("users", bytes(1_000), b"ada")
     await put_if_unchanged(log, "", 0)
     for key, offset in (("ada", 1), ("", 2)):

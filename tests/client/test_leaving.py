@@ -37,7 +37,7 @@ async def test_an_exception_names_the_abandoned_records(
 ) -> None:
     with pytest.raises(KeyError) as left:
         await leave(both, inner=inner)
-    said = "4 records were given up unacknowledged (t/0: 3, t/1: 1)"
+    said = "4 records were abandoned without an acknowledgement (t/0: 3, t/1: 1)"
     assert left.value.__notes__ == [said]
     assert said in caplog.text
 
@@ -126,5 +126,7 @@ async def test_ctrl_c_ends_a_flush_and_reports_undelivered_records(cluster: Fake
     assert done.returncode == -2, done.stderr  # as killed by SIGINT: what shells expect
     lines = done.stderr.splitlines()
     assert lines[-1] == "KeyboardInterrupt" or lines[-2] == "KeyboardInterrupt", done.stderr
-    said = [line for line in lines if "5 records were given up unacknowledged (one/0: 5)" in line]
+    said = [
+        line for line in lines if "5 records were abandoned without an acknowledgement (one/0: 5)" in line
+    ]
     assert len(said) == 2, done.stderr  # logged, and a note of the exception

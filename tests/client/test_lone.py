@@ -120,7 +120,7 @@ async def test_it_times_out_and_flush_reports_it_if_its_caller_has_left(wired: F
         async with asyncio.timeout(5 * UNIT_S):
             while producer.pending:  # noqa: ASYNC110 - any call that waits would adopt it
                 await asyncio.sleep(0.01)
-        with pytest.raises(errors.DeliveryFailed, match="unknown whether"):
+        with pytest.raises(errors.DeliveryFailed, match="may have been written"):
             await producer.flush()
 
 

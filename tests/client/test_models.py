@@ -107,5 +107,5 @@ def test_other_classes_are_refused_at_once(model: Any) -> None:
 
 def test_a_dataclass_without_msgspec_gets_the_line_that_installs_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "msgspec", None)
-    with pytest.raises(MissingExtra, match=r"Drink: dataclasses need msgspec.*pip install msgspec"):
+    with pytest.raises(MissingExtra, match=r"Drink: dataclasses require msgspec.*pip install msgspec"):
         ModelSerializer(Drink)

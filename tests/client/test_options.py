@@ -40,14 +40,14 @@ def test_kafkas_names_dotted_or_not(client: Any) -> None:
 @pytest.mark.parametrize(
     ("given", "message"),
     [
-        ({"linger": 5}, "linger: there is no such option; did you mean linger_ms?"),
+        ({"linger": 5}, "linger: unknown option; did you mean linger_ms?"),
         ({"max.batch.sizes": 5}, "did you mean max_batch_size?"),
         (
             {"retries": 5},
-            "retries: there is no such option: a record is sent again until delivery_timeout_ms",
+            "retries: unknown option: a record is retried until delivery_timeout_ms",
         ),
-        ({"acks": 1}, "acks: every acknowledgement is a majority's: expected 'all', got 1"),
-        ({"linger.ms": 5, "linger_ms": 6}, "linger_ms is given twice"),
+        ({"acks": 1}, "acks: expected 'all', because a majority acknowledges every write, got 1"),
+        ({"linger.ms": 5, "linger_ms": 6}, "linger_ms is set twice"),
         (
             {"batch.size": "16384"},
             "max_batch_size: expected a whole number from 1 to 9223372036854775807, got '16384'",
@@ -68,9 +68,9 @@ def test_what_clients_and_consumers_do_not_know(client: Any) -> None:
         client(config={"ssl.ca.location": "ca.pem"})
     with pytest.raises(errors.UnknownOption, match="did you mean consistency"):
         client().consumer("t", consistancy="session")
-    with pytest.raises(errors.UnknownOption, match="the leader chooses it"):
+    with pytest.raises(errors.UnknownOption, match="the leader derives it"):
         client().consumer("t", config={"heartbeat.interval.ms": 5})
-    with pytest.raises(errors.UnknownOption, match="start is given twice"):
+    with pytest.raises(errors.UnknownOption, match="start is set twice"):
         client().consumer("t", start=5, config={"auto.offset.reset": "latest"})
 
 
@@ -83,7 +83,7 @@ def inner(made: Any) -> Any:
 
 def test_kafka_topic_configs_are_explained_and_only_close_spellings_suggested():
     for name in (name for name, config in CONFIGS.items() if not config.setting):
-        with pytest.raises(errors.UnknownOption, match=r"no such option( for a topic)?: "):
+        with pytest.raises(errors.UnknownOption, match=r"unknown option( for a topic)?: "):
             TopicLimits().with_config({name: 2})
     for name, advice in [("replicas", "valid options: "), ("retension.ms", "did you mean retention_ms")]:
         with pytest.raises(errors.UnknownOption, match=advice):

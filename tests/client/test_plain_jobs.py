@@ -62,7 +62,7 @@ def test_a_job_is_settled_at_once_and_only_once(log):
         job = queue.next_job()
         job.ack_nowait()
         assert job.is_settled
-        with pytest.raises(InvalidRequest, match="settled already"):
+        with pytest.raises(InvalidRequest, match="already acknowledged or rejected"):
             job.ack_nowait()
 
 

@@ -470,7 +470,7 @@ async def test_a_delivery_ends_in_time_though_the_nodes_are_asleep(cluster: Fake
         for node in cluster.nodes.values():
             node.asleep = True
         async with asyncio.timeout(60 * UNIT_S), client.producer(delivery_timeout_ms=300) as producer:
-            with pytest.raises(errors.DeliveryTimeout, match="surely not appended") as late:
+            with pytest.raises(errors.DeliveryTimeout, match="was not written") as late:
                 await producer.send("one", b"value")
             assert not late.value.outcome_unknown
 

@@ -335,7 +335,7 @@ async def test_a_coroutine_is_cancelled_at_the_handler_timeout(
         await asyncio.wait_for(queue.run(handler), 10 * UNIT_S)
     assert cancelled.is_set()
     assert (await log.describe_group("mail")).lag == 0
-    assert "offset 0, attempt 1> failed: the handler timeout is over" in caplog.text
+    assert "offset 0, attempt 1> failed: the handler timed out" in caplog.text
 
 
 @pytest.mark.integration

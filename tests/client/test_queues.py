@@ -180,7 +180,7 @@ async def test_each_job_has_its_results_once(log: AsyncEmbeddedLog) -> None:
             transaction.send("results", b"first")
             transaction.ack(job)
         assert job.is_settled
-        with pytest.raises(InvalidRequest, match="settled already"):
+        with pytest.raises(InvalidRequest, match="already acknowledged or rejected"):
             await job.ack()
         other = await anext(queue)
         await other.ack()
@@ -314,14 +314,14 @@ async def test_kinds_are_not_mixed(log: AsyncEmbeddedLog) -> None:
     await log.commit_offsets("billing", {("jobs", 0): 1})
     with pytest.raises(InvalidRequest, match=r"client\.consumer\(\)"):
         await anext(log.queue("jobs", group="billing"))
-    with pytest.raises(InvalidRequest, match="no queue"):
+    with pytest.raises(InvalidRequest, match="not a queue"):
         await log.pause_group("billing")
-    with pytest.raises(InvalidRequest, match="no queue"):
+    with pytest.raises(InvalidRequest, match="not a queue"):
         await log.peek_group("billing")
 
 
 async def test_bad_arguments(log: AsyncEmbeddedLog) -> None:
-    with pytest.raises(UnknownOption, match="name its topics"):
+    with pytest.raises(UnknownOption, match="requires at least one topic"):
         log.queue(group="mail")
     with pytest.raises(InvalidRequest, match="concurrency"):
         log.queue("jobs", group="mail", concurrency=0)

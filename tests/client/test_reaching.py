@@ -36,7 +36,7 @@ async def test_every_endpoint_is_asked_and_each_says_why(both: Both) -> None:
     with listening() as silent:
         servers = [silent, f"127.0.0.1:{closed}", "no-such-host.invalid:1"]
         async with asyncio.timeout(20 * UNIT_S):
-            with pytest.raises(errors.ConnectionFailed, match=r"no node answered within 1 s") as failed:
+            with pytest.raises(errors.ConnectionFailed, match=r"no node responded within 1 s") as failed:
                 await connect(servers, connect_timeout_ms=1000).connect()
     causes = {attempt.address: attempt.cause for attempt in failed.value.attempts}
     assert list(causes) == servers
@@ -58,7 +58,7 @@ async def test_without_a_leader_every_node_says_so(both: Both) -> None:
     with pytest.raises(errors.NoLeader, match=r"the cluster has no leader; waited 0\.3 s") as failed:
         await connect(addresses(cluster), connect_timeout_ms=300).connect()
     assert [attempt.address for attempt in failed.value.attempts] == addresses(cluster)
-    assert all("it knows no leader (follower in term 1)" in each.cause for each in failed.value.attempts)
+    assert all("no known leader (follower in term 1)" in each.cause for each in failed.value.attempts)
     async with connect(addresses(cluster), require_leader=False) as client:
         assert await client.end_offsets("one") == {0: 0}
 
@@ -82,7 +82,7 @@ async def test_a_server_that_is_no_node_is_reported_at_once_and_skipped(both: Bo
     address = f"127.0.0.1:{alien.add_insecure_port('127.0.0.1:0')}"
     await alien.start()
     try:
-        with pytest.raises(errors.Unsupported, match="not a quorumlog node, or of another version"):
+        with pytest.raises(errors.Unsupported, match="not a quorumlog node, or an incompatible version"):
             await connect(address, connect_timeout_ms=int(600_000 * UNIT_S)).connect()
         async with connect([address, *addresses(cluster)], route="any") as client:
             for number in range(4):  # whatever is asked first

@@ -54,7 +54,7 @@ class Whole:
         ({"partitions": [0.0]}, "partition: expected a whole number, got 0.0"),
         ({"partitions": [2**32]}, "partition: expected 0 to 4294967295"),
         ({"after": 1.5}, "after: expected the metadata or the token of a write, got 1.5"),
-        ({"after": "7"}, "after: not the text form of a token"),
+        ({"after": "7"}, "after: not a valid session token"),
         ({"from_node": 1}, "from_node: expected a str or None, got 1"),
         ({"max_fetch_bytes": 2**32}, "max_fetch_bytes: expected"),
         ({"max_fetch_bytes": 0.5}, "max_fetch_bytes: expected"),

@@ -75,7 +75,7 @@ def test_only_a_lost_connection_or_an_unknown_outcome_may_have_been_applied() ->
 
 
 def test_a_connection_that_ends_is_no_silence() -> None:
-    reset, late = "connection reset", "connecting took too long"
+    reset, late = "connection reset", "connection timed out"
     assert not was_silent(refused())
     assert not was_silent(errors.ConnectionFailed(reset, attempts=[Attempt("a:1", reset)]))
     assert not was_silent(errors.Unavailable("the node ended the stream"))

@@ -91,7 +91,7 @@ async def test_the_error_for_other_types_than_bytes_has_a_remedy(both: Both) -> 
     connect, cluster = both
     async with connect(addresses(cluster)) as client, client.producer() as producer:
         with pytest.raises(
-            TypeError, match="value: expected bytes or None, got str; encode it, or give a value_ser"
+            TypeError, match="value: expected bytes or None, got str; encode it, or set a value_ser"
         ):
             await producer.send("one", "text")
     async with connect(addresses(cluster)) as client, client.producer(value_serializer=str) as producer:

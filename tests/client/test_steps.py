@@ -403,7 +403,7 @@ async def test_a_program_that_blocks_the_event_loop_keeps_its_partitions(log, ca
                 for record in await consumer.getmany(max_records=2):
                     await handle(record, None)
     assert (calls, await committed(log)) == (list(range(30)), 30)
-    assert "another consumer goes on" not in caplog.text
+    assert "another consumer takes over" not in caplog.text
 
 
 @pytest.mark.integration
@@ -417,7 +417,7 @@ async def test_a_processor_whose_step_outlasts_the_session_takes_smaller_ones(lo
             await asyncio.sleep(0.01)  # the node shares this loop: let it notice the silence
     assert await results(log) == list(range(30))
     assert "the event loop was blocked" in caplog.text
-    assert "the leader does not answer" not in caplog.text
+    assert "the leader is not responding" not in caplog.text
 
 
 @pytest.mark.integration

@@ -136,10 +136,10 @@ def test_nothing_stands_in_the_table_that_is_there() -> None:
 def test_methods_of_kafkas_clients_say_what_does_it_here(flavour: Any) -> None:
     client = flavour("127.0.0.1:1")
     for owner, name, said in (
-        (client, "subscribe", "make a consumer"),
+        (client, "subscribe", "create a consumer"),
         (client.producer(), "produce", r"call send\(topic, value\)"),
         (client.consumer(), "poll", "iterate over the consumer"),
-        (client.consumer(), "commit_async", "which waits for the answer"),
+        (client.consumer(), "commit_async", "which waits for the response"),
     ):
         with pytest.raises(AttributeError, match=rf"has no {name}\(\): .*{said}"):
             getattr(owner, name)
@@ -152,7 +152,7 @@ def test_methods_of_kafkas_clients_say_what_does_it_here(flavour: Any) -> None:
 async def test_arguments_that_do_not_exist(both: tuple[Connect, FakeCluster]) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
-        with pytest.raises(UnknownOption, match=r"replication_factor: .* every node has a copy"):
+        with pytest.raises(UnknownOption, match=r"replication_factor: .* replicated to every node"):
             await client.create_topic("new", replication_factor=3)
         with pytest.raises(UnknownOption, match="did you mean partitions"):
             await client.create_topic("new", partition=3)
@@ -194,7 +194,7 @@ async def test_arguments_of_the_wrong_type(
 )
 @pytest.mark.parametrize("flavour", [AsyncClient, Client])
 def test_servers_of_the_wrong_type(flavour: Any, servers: Any) -> None:
-    with pytest.raises(WrongType, match="servers: expected 'host:port' or a list of such, got"):
+    with pytest.raises(WrongType, match="servers: expected 'host:port' or a list of addresses, got"):
         flavour(servers)
     with pytest.raises(WrongType, match="tls: expected Tls"):
         flavour(tls=True)

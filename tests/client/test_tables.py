@@ -107,7 +107,7 @@ async def test_what_it_writes_is_there(log: AsyncEmbeddedLog) -> None:
             assert await users.get(b"ada") == b"%d" % number
         await users.delete(b"ada")
         assert await users.get(b"ada") is None
-        with pytest.raises(WrongType, match="without a key"):
+        with pytest.raises(WrongType, match="requires a key"):
             await users.put(None, b"x")  # type: ignore[arg-type]
 
 
@@ -160,7 +160,7 @@ async def test_a_file_goes_on_where_it_was(log: AsyncEmbeddedLog, tmp_path: Path
     path = tmp_path / "users.db"
     async with log.table("users", store=path) as users:
         await users.put(b"ada", b"espresso")
-        with pytest.raises(InvalidRequest, match="another table uses it"):
+        with pytest.raises(InvalidRequest, match="in use by another table"):
             await log.table("users", store=path).get(b"ada")
     with sqlite3.connect(path) as database:  # a value that the topic does not have
         database.execute("update quorumlog_table set value = ?", (b"from the file",))

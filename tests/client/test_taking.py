@@ -198,7 +198,7 @@ def test_a_batch_that_cannot_be_unpacked_raises_once_and_is_skipped(
         assert seen == [0, 1, 2, 3, 4, 8, 9]
         ((error, position, before),) = raised
         assert (error.offset, error.next_offset, error.raw) == (5, 8, body)
-        assert "one/0: records 5 to 7 cannot be unpacked" in str(error)
+        assert "one/0: records 5 to 7 cannot be decoded" in str(error)
         assert (position, before) == (5, 5), "the records before it are given first"
         assert consumer.position("one", 0) == 10
         consumer.close()

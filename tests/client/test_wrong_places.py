@@ -82,9 +82,9 @@ async def test_gevent_is_refused_at_once(monkeypatch: pytest.MonkeyPatch, replac
     monkey = types.ModuleType("gevent.monkey")
     monkey.is_module_patched = lambda name: name == replaced  # type: ignore[attr-defined]
     monkeypatch.setitem(sys.modules, "gevent.monkey", monkey)
-    with pytest.raises(errors.WrongEventLoop, match=f"gevent has replaced {replaced}"):
+    with pytest.raises(errors.WrongEventLoop, match=f"gevent has monkey-patched {replaced}"):
         LoopThread()
-    with pytest.raises(errors.WrongEventLoop, match=f"gevent has replaced {replaced}"):
+    with pytest.raises(errors.WrongEventLoop, match=f"gevent has monkey-patched {replaced}"):
         await AsyncClient("127.0.0.1:1").connect()
 
 

@@ -129,7 +129,7 @@ async def test_closing_ends_though_the_disk_fails_amid_it(path: Path, sync: Fail
     await asyncio.sleep(0)  # it has begun, and waits for the sync
     sync.fails = True
     sync.going_on.set()
-    with pytest.raises(LogFailed, match="while it was closed"):
+    with pytest.raises(LogFailed, match="while closing"):
         await closing
     async with quorumlog.open_async(path):
         pass
@@ -163,7 +163,7 @@ async def test_a_failed_last_sync_raises_if_acknowledgements_depend_on_it(
                 assert (await producer.send("orders", b"value")).sync_policy == "os"
             sync.fails = True
 
-    with pytest.raises(LogFailed, match="while it was closed"):
+    with pytest.raises(LogFailed, match="while closing"):
         await session()
 
 

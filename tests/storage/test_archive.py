@@ -308,7 +308,7 @@ def test_a_file_that_is_not_here_says_so() -> None:
     shelf = Shelf()
     shelf.archive.topics = {TOPIC: ArchivedTopic(100, (17,), (1,), 1)}
     assert shelf.archive.lacks_any
-    with pytest.raises(NotHere, match=r"17\.data is not here yet"):
+    with pytest.raises(NotHere, match=r"17\.data has not been copied"):
         shelf.archive.end(TOPIC, 0)
 
 

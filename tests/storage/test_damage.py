@@ -257,7 +257,7 @@ def test_both_synced_slots_bad_leaves_the_end_unknown() -> None:
     disk, _ = three_segments()
     disk.flip(path(5, "log"), 1024, 0)
     disk.flip(path(5, "log"), 2048, 0)
-    with pytest.raises(Damaged, match="both synced slots"):
+    with pytest.raises(Damaged, match="both sync watermark slots"):
         open_log(disk)
 
 
@@ -499,7 +499,7 @@ def test_without_any_usable_state_a_log_that_starts_later_cannot_be_replayed() -
         disk.unlink(path(base, "state"))
     disk.flip(path(2, "state"), 45, 1)
     log = open_log(disk.copy())
-    with pytest.raises(Damaged, match="no state"):
+    with pytest.raises(Damaged, match="no usable snapshot"):
         log.load_state()
 
 

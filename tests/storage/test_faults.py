@@ -94,7 +94,7 @@ def test_a_write_that_takes_nothing_is_fatal_not_a_loop() -> None:
     fill(log, 1)
     file = log._active.store.file
     log._active.store.file = _Idle(file)  # type: ignore[assignment]
-    with pytest.raises(SyncFailed, match="took nothing"):
+    with pytest.raises(SyncFailed, match="wrote 0 bytes"):
         fill(log, 1)
 
 

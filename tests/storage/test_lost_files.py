@@ -63,7 +63,7 @@ def test_a_last_segment_that_is_lost_after_a_stop_is_missed(clean: bool) -> None
         log.sync()
     crashed = disk.copy()
     lose_last_segment(crashed)
-    with pytest.raises(Damaged, match="the segment after it is missing"):
+    with pytest.raises(Damaged, match="the next segment is missing"):
         open_log(crashed)
 
 
@@ -76,7 +76,7 @@ def test_a_start_makes_up_for_a_mark_that_a_crash_prevented() -> None:
     assert open_log(crashed).last_index == 2  # durable from now on
     crashed = crashed.copy()
     lose_last_segment(crashed)
-    with pytest.raises(Damaged, match="the segment after it is missing"):
+    with pytest.raises(Damaged, match="the next segment is missing"):
         open_log(crashed)
 
 

@@ -31,7 +31,7 @@ def without_states(*, without_views: bool = False) -> SimulatedDisk:
 
 
 def missed(log: Log) -> set[SealedFile]:
-    with pytest.raises(StateLost, match="there is no state to begin with, and entries before 3 were dropped"):
+    with pytest.raises(StateLost, match="no usable snapshot, and the entries before 3 were deleted"):
         log.load_state()
     return set(log.fenced)
 

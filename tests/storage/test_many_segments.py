@@ -186,6 +186,6 @@ def test_nothing_is_skipped_between_the_archive_and_a_log_that_begins_later(
     log._bases = log.bases[5:]
     log.views.forget_before(log.first_index)
     for offset in (1, 2, 4):
-        with pytest.raises(NotHere, match="are not here yet"):
+        with pytest.raises(NotHere, match="have not been backfilled"):
             log.views.rows(TOPIC, 0, offset, 0, 1)
     assert [row.base_offset for _, row in log.views.rows(TOPIC, 0, 5, 0, 1)] == [5]

@@ -289,7 +289,7 @@ class AsyncClusterAdmin(Surface):
         try:
             answer = await self._connection.call(request, node=address, deadline=deadline)
         except errors.InvalidRequest as error:
-            raise errors.UnknownOption(f"service: the node knows no {service!r}") from error
+            raise errors.UnknownOption(f"service: unknown service {service!r}") from error
         return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
 
     async def upgrade(self, level: int = 0) -> int:
@@ -321,8 +321,8 @@ class AsyncClusterAdmin(Surface):
             answer = await self._connection.write(request, deadline)
         except errors.OutcomeUnknown as error:
             error.hint = (
-                f"{node_id} becomes a full member as soon as it runs and has caught up: ask again to wait "
-                f"for it, or undo it: quorumlog cluster remove {node_id}"
+                f"{node_id} becomes a voter once it is running and has caught up. Repeat the request to "
+                f"keep waiting, or undo it with `quorumlog cluster remove {node_id}`"
             )
             raise
         return members_of(answer.members)

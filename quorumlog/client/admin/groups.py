@@ -156,7 +156,7 @@ class AsyncGroupAdmin(Surface):
     async def _pause(self, name: str, paused_for_ms: int, reason: str) -> None:
         described = await self._current(name)
         if described.kind != entry_pb2.GROUP_QUEUE:
-            raise errors.InvalidRequest(f"group {name} is no queue: its consumers pause by themselves")
+            raise errors.InvalidRequest(f"group {name} is not a queue; pause its consumers individually")
         settings = described.settings
         if 0 < paused_for_ms == settings.paused_for_ms < FOR_EVER_MS:
             paused_for_ms += 1  # a change begins the time again

@@ -63,7 +63,7 @@ class TopicLimits:
             duration, in_ms = getattr(self, name), f"{name}_ms"
             if duration is not None:
                 if getattr(self, in_ms) is not None:
-                    raise UnknownOption(f"{name}: it is given twice, as {in_ms}, too")
+                    raise UnknownOption(f"{name}: cannot be combined with {in_ms}")
                 setattr(settings, in_ms, duration_ms(name, duration))
         for name in (*(f"{name}_ms" for name in _DURATIONS), *_COUNTS):
             value = getattr(self, name)

@@ -60,7 +60,7 @@ def wire_rights(
     checked = {name: texts(name, value) for name, value in given.items() if value is not None}
     for name, value in checked.items():
         if not value:
-            raise InvalidRequest(f"{name}: expected at least one; leave it out for all")
+            raise InvalidRequest(f"{name}: expected at least one item; omit the argument to allow all")
     return entry_pb2.Rights(**checked)
 
 

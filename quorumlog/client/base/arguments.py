@@ -100,7 +100,7 @@ def text(name: str, value: object) -> str:
         raise WrongType(f"{name}: expected a str, got {shown(value)}")
     if len(value) > MESSAGE_BYTES_MAX:
         raise InvalidRequest(
-            f"{name}: a request holds {MESSAGE_BYTES_MAX} bytes, got {len(value)} characters"
+            f"{name}: exceeds the request limit of {MESSAGE_BYTES_MAX} bytes, got {len(value)} characters"
         )
     return _utf8(name, value)
 
@@ -108,7 +108,7 @@ def text(name: str, value: object) -> str:
 def texts(name: str, value: Iterable[str]) -> list[str]:
     """Return several texts as a list; a single str is one of them. Raises WrongType, InvalidRequest."""
     if not isinstance(value, Iterable):
-        raise WrongType(f"{name}: expected several texts, got {shown(value)}")
+        raise WrongType(f"{name}: expected a list of strings, got {shown(value)}")
     return [text(name, each) for each in ([value] if isinstance(value, str) else value)]
 
 
@@ -133,7 +133,7 @@ def content(name: str, value: object) -> bytes | None:
         return value
     if not isinstance(value, bytes | bytearray | memoryview):
         kind = type(value).__name__
-        raise WrongType(f"{name}: expected bytes or None, got {kind}; encode it, or give a {name}_serializer")
+        raise WrongType(f"{name}: expected bytes or None, got {kind}; encode it, or set a {name}_serializer")
     return memoryview(value).tobytes()
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-CLOSED_BY_PEER = "connection closed by the other side"
+CLOSED_BY_PEER = "connection closed by peer"
 TLS_FAILED = "TLS handshake failed"
 NOT_GRPC = "not a gRPC server"
-NO_PONG = "no answer to pings"
-_SLOW_CONNECT = "connecting took too long"
+NO_PONG = "keepalive timeout"
+_SLOW_CONNECT = "connection timed out"
 
 # The request never left: a write that failed so was surely not applied.
 NEVER_SENT = (
@@ -16,7 +16,7 @@ NEVER_SENT = (
     "network is unreachable",
     TLS_FAILED,
     NOT_GRPC,
-    "it takes connections and says nothing",
+    "no response to the handshake",
     _SLOW_CONNECT,
 )
 # The attempt failed within a round trip: asking the same node again costs no more time.
@@ -25,8 +25,8 @@ SEEN_AT_ONCE = (*(each for each in NEVER_SENT if each != _SLOW_CONNECT), CLOSED_
 SILENT = (
     "no route to host",
     "network is unreachable",
-    "it takes connections and says nothing",
-    "no answer in time",
+    "no response to the handshake",
+    "request timed out",
     _SLOW_CONNECT,
     NO_PONG,
 )
@@ -42,19 +42,19 @@ _CAUSES = (
     ("Broken pipe", "connection lost"),
     ("Socket closed", CLOSED_BY_PEER),
     ("recvmsg:", "connection lost"),
-    ("WRONG_VERSION_NUMBER", f"{TLS_FAILED}: it speaks plain text"),
-    ("CERTIFICATE_VERIFY_FAILED", f"{TLS_FAILED}: its certificate is not of the authority given"),
+    ("WRONG_VERSION_NUMBER", f"{TLS_FAILED}: the server uses plaintext"),
+    ("CERTIFICATE_VERIFY_FAILED", f"{TLS_FAILED}: the server's certificate is not signed by the given CA"),
     ("Handshake read failed", "connection closed during the handshake"),  # a node that starts or stops, too
     ("Handshake timed out", _SLOW_CONNECT),
     ("handshaker shutdown", _SLOW_CONNECT),
     ("handshake", TLS_FAILED),
     ("Trying to connect an http1.x server", f"{NOT_GRPC} (it speaks HTTP/1)"),
     ("Failed parsing HTTP/2", NOT_GRPC),
-    ("before receiving SETTINGS", "it takes connections and says nothing"),
-    ("Method not found", "not a quorumlog node, or of another version: it does not know the request"),
+    ("before receiving SETTINGS", "no response to the handshake"),
+    ("Method not found", "unknown method: not a quorumlog node, or an incompatible version"),
     ("Connect Failed", "cannot connect"),
     ("Timeout occurred", _SLOW_CONNECT),
-    ("Deadline Exceeded", "no answer in time"),
+    ("Deadline Exceeded", "request timed out"),
     ("ping timeout", NO_PONG),
 )
 

@@ -26,7 +26,7 @@ def duration_ms(name: str, value: object) -> int:
     if not isinstance(found, dt.timedelta):
         raise WrongType(f"{name}: expected a timedelta or {DURATION}, got {shown(value)}")
     if found < dt.timedelta():
-        raise InvalidRequest(f"{name}: expected a duration that is not negative, got {value!r}")
+        raise InvalidRequest(f"{name}: expected a non-negative duration, got {value!r}")
     if isinstance(value, str) and dt.timedelta() < found < dt.timedelta(
         milliseconds=1
     ):  # 0 may mean no limit

@@ -124,14 +124,16 @@ class ConnectionFailed(Unavailable):
     """No node responded. `attempts` has the failure of each address."""
 
     code = "CONNECTION_FAILED"
-    default_hint = "check that the nodes run, and the addresses given"
+    default_hint = "check the addresses, and that the nodes are running"
 
 
 class NoLeader(Unavailable):
     """The cluster is electing a leader, or has no majority."""
 
     code = "NO_LEADER"
-    default_hint = "a majority of the nodes must run and reach each other: see `quorumlog cluster status`"
+    default_hint = (
+        "a majority of the nodes must be running and able to reach each other: see `quorumlog cluster status`"
+    )
 
 
 class NotLeader(Unavailable):
@@ -198,14 +200,16 @@ class NotConfirmed(Unavailable):
     """A linearizable read timed out because no majority confirmed the leader."""
 
     code = "NOT_CONFIRMED"
-    default_hint = "a majority of the nodes must run and reach each other: see `quorumlog cluster status`"
+    default_hint = (
+        "a majority of the nodes must be running and able to reach each other: see `quorumlog cluster status`"
+    )
 
 
 class Timeout(Unavailable):
     """No node responded in time. A write that may have been applied raises OutcomeUnknown instead."""
 
     code = "TIMEOUT"
-    default_hint = "see which nodes answer: `quorumlog cluster status`"
+    default_hint = "check which nodes are reachable with `quorumlog cluster status`"
 
 
 class OutcomeUnknown(QuorumlogError):
@@ -214,7 +218,7 @@ class OutcomeUnknown(QuorumlogError):
     code = "OUTCOME_UNKNOWN"
     retriable = True
     outcome_unknown = True
-    default_hint = "read back to see whether it was applied"
+    default_hint = "check whether the write was applied before you retry it"
 
 
 class DeliveryTimeout(OutcomeUnknown):
@@ -226,7 +230,11 @@ class DeliveryTimeout(OutcomeUnknown):
     def __init__(
         self, message: str, *, attempts: Sequence[Attempt] = (), outcome_unknown: bool = True
     ) -> None:
-        hint = "read back to see whether it was applied" if outcome_unknown else Unavailable.default_hint
+        hint = (
+            "check whether the write was applied before you retry it"
+            if outcome_unknown
+            else Unavailable.default_hint
+        )
         super().__init__(message, attempts=attempts, hint=hint)
         self.outcome_unknown = outcome_unknown
 
@@ -266,7 +274,7 @@ class TopicReplaced(UnknownTopic):
         metadata: Mapping[str, str] | None = None,
         hint: str = "",
     ) -> None:
-        default = "read on to begin at `start` in the new topic"
+        default = "continue reading to consume the new topic from `start`"
         super().__init__(message, attempts=attempts, metadata=metadata, hint=hint or default)
 
 
@@ -298,7 +306,7 @@ class TransactionTooLarge(InvalidRequest):
     """A transaction exceeds the limits of one log entry: 12 MiB, or 4,096 partitions and conditions."""
 
     code = "TRANSACTION_TOO_LARGE"
-    default_hint = "split it: nothing in it can wait for the rest then"
+    default_hint = "split it into smaller transactions; they will not be atomic with each other"
 
 
 class InvalidBatch(InvalidRequest):
@@ -316,14 +324,14 @@ class UnreadableBatch(InvalidBatch):
     """
 
     code = "UNREADABLE_BATCH"
-    default_hint = "read on to leave the batch out; the error's raw attribute has its bytes"
+    default_hint = "continue reading to skip the batch; its bytes are in the error's `raw` attribute"
 
     def __init__(
         self, place: str, offset: int, next_offset: int, raw: bytes, header: object, cause: Exception
     ) -> None:
         last = next_offset - 1
         records = f"record {offset}" if offset == last else f"records {offset} to {last}"
-        super().__init__(f"{place}: {records} cannot be unpacked: {cause}")
+        super().__init__(f"{place}: {records} cannot be decoded: {cause}")
         self.place = place  # topic/partition
         self.offset = offset
         self.next_offset = next_offset
@@ -353,28 +361,30 @@ class UnknownNode(InvalidRequest):
     """No member of the cluster has that node id."""
 
     code = "UNKNOWN_NODE"
-    default_hint = "see the members: quorumlog cluster members"
+    default_hint = "list the members with `quorumlog cluster members`"
 
 
 class WrongCluster(InvalidRequest):
     """A node rejected the request because it is not in the configured or first-contacted cluster."""
 
     code = "WRONG_CLUSTER"
-    default_hint = "give the addresses of one cluster; `quorumlog cluster status` says which one a node is of"
+    default_hint = (
+        "use the addresses of one cluster; `quorumlog cluster status` shows which cluster a node belongs to"
+    )
 
 
 class MembershipRefused(QuorumlogError):
     """The membership change is not allowed, or not at the moment, and was not made. The message says why."""
 
     code = "MEMBERSHIP_REFUSED"
-    default_hint = "see the members, and which of them answer: quorumlog cluster members"
+    default_hint = "check which members are reachable with `quorumlog cluster members`"
 
 
 class TransferFailed(QuorumlogError):
     """Leadership did not move to the requested node. The message says how far the transfer got."""
 
     code = "TRANSFER_FAILED"
-    default_hint = "see who leads and who lags: quorumlog cluster members"
+    default_hint = "check the leader and the replication lag with `quorumlog cluster members`"
 
 
 class GuardFailed(QuorumlogError):
@@ -384,7 +394,7 @@ class GuardFailed(QuorumlogError):
     """
 
     code = "GUARD_FAILED"
-    default_hint = "read what was appended meanwhile, and decide again"
+    default_hint = "read the records that were appended in the meantime, then retry"
 
     @property
     def expected(self) -> int:
@@ -412,21 +422,21 @@ class GroupFenced(QuorumlogError):
     """The partition was reassigned to another consumer, which will process its uncommitted records."""
 
     code = "FENCED_MEMBER"
-    default_hint = "see why: quorumlog group explain"
+    default_hint = "find the cause with `quorumlog group explain`"
 
 
 class UnknownGroup(InvalidRequest):
     """The consumer group does not exist."""
 
     code = "UNKNOWN_GROUP"
-    default_hint = "see which there are: quorumlog group ls"
+    default_hint = "list the groups with `quorumlog group ls`"
 
 
 class GroupNotEmpty(QuorumlogError):
     """The group was not deleted because it still has members."""
 
     code = "GROUP_NOT_EMPTY"
-    default_hint = "stop its consumers first; who they are: quorumlog group describe"
+    default_hint = "stop its consumers first; `quorumlog group describe` lists them"
 
 
 class UnknownMember(QuorumlogError):
@@ -480,7 +490,7 @@ class DeletesMissed(QuorumlogError):
     """
 
     code = "DELETES_MISSED"
-    default_hint = "forget what was read of the topic, and read it from the start"
+    default_hint = "discard the state built from this topic, and read it again from the start"
 
 
 class DataDamaged(QuorumlogError):
@@ -499,7 +509,7 @@ class LogFailed(QuorumlogError):
 
     code = "LOG_FAILED"
     outcome_unknown = True
-    default_hint = "close it, look at the disk, and open it again"
+    default_hint = "close the log, check the disk, and reopen it"
 
 
 class DirectoryRefused(QuorumlogError):
@@ -512,7 +522,7 @@ class DirectoryLocked(DirectoryRefused):
     """The directory is already open, in this process or another."""
 
     code = "DIRECTORY_LOCKED"
-    default_hint = "one process at a time opens it; several can share a node: `quorumlog serve`"
+    default_hint = "only one process can open a log; to share it, run a node with `quorumlog serve`"
 
 
 class ProducerError(QuorumlogError):
@@ -575,8 +585,8 @@ class DeserializationFailed(QuorumlogError):
     def __init__(self, record: Record, part: str, cause: Exception) -> None:
         place = f"{record.topic}/{record.partition} at offset {record.offset}"
         super().__init__(
-            f"{place}: the {part}: {cause!r}",
-            hint="read on to leave it out, or read it without a deserializer",
+            f"{place}: cannot deserialize the {part}: {cause!r}",
+            hint="continue reading to skip the record, or read it without a deserializer",
         )
         self.record = record
         self.part = part
@@ -609,7 +619,7 @@ class WrongEventLoop(ClientClosed):
     """An AsyncClient was used from a second event loop, or gevent prevents the client's loop from running."""
 
     code = "WRONG_EVENT_LOOP"
-    default_hint = "make one AsyncClient per event loop, or use Client, which has a loop of its own"
+    default_hint = "create one AsyncClient per event loop, or use Client, which runs its own loop"
 
 
 class MissingExtra(QuorumlogError):

@@ -37,7 +37,7 @@ def generation() -> int:
 def check_made_here(made_in: int, what: str) -> None:
     """Raise ForkedClient if `what` was made in a parent of this process; `made_in`: its generation()."""
     if made_in != _generation:
-        raise ForkedClient(f"the {what} was made before this process was forked", hint=_HINT)
+        raise ForkedClient(f"the {what} was created before this process was forked", hint=_HINT)
 
 
 def keep_in_children(owner: object) -> None:
@@ -50,7 +50,7 @@ def use_grpc() -> None:
     global _is_grpc_used
     if _is_grpc_inherited:
         raise ForkedClient(
-            "this process was forked from one that had used a client, and gRPC cannot start again in it",
+            "this process was forked from one that had used a client, and gRPC cannot restart after a fork",
             hint=_HINT,
         )
     _is_grpc_used = True

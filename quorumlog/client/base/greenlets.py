@@ -15,7 +15,9 @@ def refuse_gevent() -> None:
     replaced = [name for name in _NEEDED if monkey is not None and monkey.is_module_patched(name)]
     if replaced:
         raise WrongEventLoop(
-            f"gevent has replaced {', '.join(replaced)}, which the client needs",
-            hint="call gevent.monkey.patch_all(thread=False, select=False, queue=False), "
-            "or use the client in a process of its own",
+            f"gevent has monkey-patched {', '.join(replaced)}, which the client needs",
+            hint=(
+                "call gevent.monkey.patch_all(thread=False, select=False, queue=False), or use the client "
+                "in a separate process"
+            ),
         )

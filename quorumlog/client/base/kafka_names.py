@@ -9,23 +9,23 @@ from __future__ import annotations
 from typing import Final, Never
 
 _TRANSACTIONS: Final = "use `with client.transaction() as tx: tx.send(topic, value)`"
-_TLS: Final = "give the client tls=Tls(ca, cert, key)"
-_PRODUCER: Final = "make a producer: client.producer().send(topic, value)"
-_CONSUMER: Final = "make a consumer: client.consumer('orders')"
+_TLS: Final = "pass tls=Tls(ca, cert, key) to the client"
+_PRODUCER: Final = "create a producer: client.producer().send(topic, value)"
+_CONSUMER: Final = "create a consumer: client.consumer('orders')"
 _ITERATE: Final = "iterate over the consumer, or call getmany(timeout_ms, max_records)"
 _FSYNC: Final = "the cluster setting log.sync decides when nodes fsync"
 _BY_ITSELF: Final = "it is not needed: the client sends in the background"
 
 INSTEAD: Final = {
     # Of consumer groups.
-    "Consumer.unsubscribe": "assign([]) reads nothing any more",
+    "Consumer.unsubscribe": "call assign([]) to stop reading",
     "Consumer.subscription": "assignment() returns the partitions",
-    "Consumer.commit_async": "call commit(), which waits for the answer",
+    "Consumer.commit_async": "call commit(), which waits for the response",
     "Consumer.store_offsets": "call commit({(topic, partition): offset})",
-    "Consumer.seek_to_committed": "seek(topic, partition, offset) with what committed() returns",
+    "Consumer.seek_to_committed": "call seek(topic, partition, offset) with the result of committed()",
     "Client.list_consumer_groups": "call list_groups()",
     "Client.describe_consumer_groups": "call describe_group(name) for each",
-    "heartbeat_interval_ms": "the leader chooses it by session_timeout_ms",
+    "heartbeat_interval_ms": "the leader derives it from session_timeout_ms",
     "max_poll_interval_ms": "set it for the whole group: configure_group(name, stall_ms=300_000)",
     "Producer.transaction": _TRANSACTIONS,
     "Producer.init_transactions": _TRANSACTIONS,
@@ -33,8 +33,8 @@ INSTEAD: Final = {
     "Producer.commit_transaction": _TRANSACTIONS,
     "Producer.abort_transaction": _TRANSACTIONS,
     "Producer.send_offsets_to_transaction": "use `with client.transaction() as tx: tx.commit(consumer)`",
-    "transactional_id": "client.outbox(name) keeps a name: see there",
-    "isolation_level": "nothing uncommitted is ever readable",
+    "transactional_id": "use client.outbox(name), which is a named producer",
+    "isolation_level": "consumers only ever read committed records",
     # Under another name, or in another place.
     "Client.produce": _PRODUCER,
     "Client.send": _PRODUCER,
@@ -54,34 +54,34 @@ INSTEAD: Final = {
     "Producer.send_batch": "call send_many() or send_records()",
     "Producer.partitions_for": "call client.describe_topic(name)",
     "Producer.poll": _BY_ITSELF,
-    "Producer.start": "it is not needed: it begins with the first record",
+    "Producer.start": "it is not needed: the producer starts with its first record",
     "Producer.stop": "call close()",
     "Consumer.poll": _ITERATE,
     "Consumer.consume": _ITERATE,
     "Consumer.stop": "call close()",
-    "Consumer.unassign": "assign([]) reads nothing any more",
+    "Consumer.unassign": "call assign([]) to stop reading",
     "Consumer.topics": "call client.list_topics()",
     "Consumer.partitions_for_topic": "call client.describe_topic(name)",
     "Consumer.get_watermark_offsets": "call beginning_offsets() and end_offsets()",
-    "topics": "name them first: client.consumer('orders', 'payments')",
-    "replication_factor": "every node has a copy of each topic",
-    "num_partitions": "it is called partitions",
-    "callback": "it is called on_delivery",
-    "timestamp": "it is called timestamp_ms",
-    "timeout": "it is called timeout_ms, and in milliseconds",
-    "max_poll_records": "give getmany() max_records",
-    "num_messages": "it is called max_records",
+    "topics": "pass the topics when you create the consumer: client.consumer('orders', 'payments')",
+    "replication_factor": "every topic is replicated to every node",
+    "num_partitions": "use partitions",
+    "callback": "use on_delivery",
+    "timestamp": "use timestamp_ms",
+    "timeout": "use timeout_ms, in milliseconds",
+    "max_poll_records": "pass max_records to getmany()",
+    "num_messages": "use max_records",
     # Not needed here.
-    "retries": "a record is sent again until delivery_timeout_ms is over",
+    "retries": "a record is retried until delivery_timeout_ms expires",
     "max_in_flight_requests_per_connection": "records stay in order with any number of requests in flight",
-    "api_version": "client and nodes find out by themselves",
+    "api_version": "the client and the nodes negotiate it automatically",
     "security_protocol": _TLS,
     "ssl_cafile": _TLS,
     "ssl_certfile": _TLS,
     "ssl_keyfile": _TLS,
     "ssl_ca_location": _TLS,
     "ssl_context": _TLS,
-    "sasl_mechanism": "give the client tls=Tls(ca, user=..., password=...), or a certificate",
+    "sasl_mechanism": "pass tls=Tls(ca, user=..., password=...) or a certificate to the client",
     # Kafka's topic and broker configs.
     "min_insync_replicas": "a majority of the nodes always acknowledges each write",
     "unclean_leader_election_enable": "only a node with all acknowledged records can become the leader",

@@ -108,7 +108,7 @@ class LoopThread:
         try:
             self._thread.start()
         except RuntimeError as error:  # Python 3.12 and later
-            raise ClientClosed("the interpreter is ending: it starts no threads any more") from error
+            raise ClientClosed("cannot start a thread: the interpreter is shutting down") from error
         self._ident = self._thread.ident
 
     @classmethod
@@ -224,7 +224,7 @@ class LoopThread:
         """Raise ForkedClient, ClientClosed; else a call would wait for a thread that does not run."""
         forking.check_made_here(self._generation, "client")
         if sys.is_finalizing() or self._has_ended:
-            raise ClientClosed("the interpreter is ending: use and close clients before")
+            raise ClientClosed("the interpreter is shutting down; close clients before the program exits")
         if threading.get_ident() == self._ident:
             raise RuntimeError("the synchronous client was called from its own event loop: use AsyncClient")
 

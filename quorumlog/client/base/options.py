@@ -61,7 +61,7 @@ def with_given(
         if target not in known:
             raise _unknown(name, plain, [*known, *names, *others])
         if target in found or getattr(options, target) != known[target].default:
-            raise UnknownOption(f"{name}: {target} is given twice")
+            raise UnknownOption(f"{name}: {target} is set twice")
         found[target] = value
     return replace(options, **found)  # type: ignore[type-var]
 
@@ -101,20 +101,20 @@ def whole_option(name: str, value: object, least: int, most: int) -> int:
 
 def _check_acks(value: object) -> None:
     if value not in ("all", -1, "-1"):
-        raise UnknownOption(f"acks: every acknowledgement is a majority's: expected 'all', got {value!r}")
+        raise UnknownOption(
+            f"acks: expected 'all', because a majority acknowledges every write, got {value!r}"
+        )
 
 
 def _unknown(name: str, plain: str, valid: list[str]) -> UnknownOption:
     if plain in INSTEAD:
-        return UnknownOption(f"{name}: there is no such option: {INSTEAD[plain]}")
+        return UnknownOption(f"{name}: unknown option: {INSTEAD[plain]}")
     if plain == "client_id":
-        return UnknownOption(f"{name}: give it to the client: Client(servers, client_id='billing')")
+        return UnknownOption(f"{name}: set it on the client: Client(servers, client_id='billing')")
     if plain.startswith("compression_") and "cleanup" in valid:
-        return UnknownOption(f"{name}: there is no such option for a topic: the producer chooses the codec")
+        return UnknownOption(f"{name}: unknown option for a topic: the producer chooses the codec")
     if plain.startswith(KAFKA_TOPIC_PREFIXES):
-        return UnknownOption(
-            f"{name}: there is no such option: this Kafka config has no equivalent; leave it out"
-        )
+        return UnknownOption(f"{name}: unknown option: this Kafka config has no equivalent; remove it")
     close = difflib.get_close_matches(plain.lower(), valid, n=1, cutoff=_SIMILARITY_MIN)
     advice = f"did you mean {close[0]}?" if close else f"valid options: {', '.join(sorted(valid)) or 'none'}"
-    return UnknownOption(f"{name}: there is no such option; {advice}")
+    return UnknownOption(f"{name}: unknown option; {advice}")

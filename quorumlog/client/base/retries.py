@@ -78,7 +78,7 @@ class Retry:
     def verdict(self, error: QuorumlogError, *, write: bool) -> QuorumlogError:
         """Return the error to raise in the end: the last one, with every endpoint tried and why."""
         if write and self.ambiguous and error.retriable:
-            message = f"no answer in time; it may or may not have been applied: {error.message}"
+            message = f"request timed out; it may or may not have been applied: {error.message}"
             return errors.OutcomeUnknown(message, attempts=unique(self.attempts))
         if not write and isinstance(
             error, errors.OutcomeUnknown

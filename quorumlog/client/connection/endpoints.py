@@ -26,12 +26,12 @@ def parse_servers(servers: str | Iterable[str]) -> list[str]:
     """Return "host:port" for each of "h1:p,h2" or a list of such; raises UnknownOption on nonsense."""
     if isinstance(servers, Mapping):
         raise WrongType(
-            "servers: expected 'host:port' or a list of such, got a mapping: give it as config=..."
+            "servers: expected 'host:port' or a list of addresses, got a mapping; pass it as config=..."
         )
     parts = servers.split(",") if isinstance(servers, str) else servers
     parts = list(parts) if isinstance(parts, Iterable) else [parts]
     if not all(isinstance(part, str) for part in parts):
-        raise WrongType(f"servers: expected 'host:port' or a list of such, got {shown(servers)}")
+        raise WrongType(f"servers: expected 'host:port' or a list of addresses, got {shown(servers)}")
     addresses = [_with_port(part.strip()) for part in parts if part.strip()]
     if not addresses:
         raise UnknownOption(f"servers: expected host:port[,host:port...], got {servers!r}")

@@ -82,8 +82,8 @@ async def _ask(
 
 def _no_leader(status: service_pb2.StatusResponse) -> str:
     about = [f"{node.role} in term {status.term}" for node in status.nodes]
-    about += [f"it does not vote: {node.not_voting}" for node in status.nodes if node.not_voting]
-    return f"it knows no leader ({'; '.join(about)})"
+    about += [f"not voting: {node.not_voting}" for node in status.nodes if node.not_voting]
+    return f"no known leader ({'; '.join(about)})"
 
 
 def _is_final(error: QuorumlogError) -> bool:
@@ -103,4 +103,4 @@ def _failure(causes: Mapping[str, QuorumlogError], addresses: list[str], timeout
     if len(kinds) == 1 and not first.retriable:
         return type(first)(first.message, attempts=attempts)
     waited = "" if all(map(_is_final, causes.values())) else f" within {timeout_s:g} s"
-    return errors.ConnectionFailed(f"no node answered{waited}", attempts=attempts)
+    return errors.ConnectionFailed(f"no node responded{waited}", attempts=attempts)

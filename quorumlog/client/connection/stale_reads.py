@@ -70,7 +70,7 @@ class StaleReads:
         if getattr(request, "consistency", None) == service_pb2.CONSISTENCY_LINEARIZABLE:
             return  # it fails instead
         self._warned_s = self._read_s
-        cause = "no reachable node is in touch with a majority"
+        cause = "no reachable node is in contact with a quorum"
         if not self._is_allowed:
             cause = f"the selected node at {target.address} is lagging or has no leader"
         log.warning("reads may be stale: %s. See `quorumlog cluster status`", cause)
@@ -102,7 +102,7 @@ class StaleReads:
                 self._is_allowed = True
                 await asyncio.sleep(_POLL_S)
             if self._is_allowed:
-                log.info("a node is in touch with a majority again: reads are current")
+                log.info("a node is in contact with a quorum again; reads are up to date")
                 self._warned_s = -math.inf
         finally:
             self._is_allowed = False

@@ -47,7 +47,7 @@ class Tls:
             check_user(self.user)
             password_bytes(self.password)
         if self.token and not (isinstance(self.token, str) and user_of(self.token)):
-            raise errors.UnknownOption("token: expected one that `quorumlog user token` has printed")
+            raise errors.UnknownOption("token: expected a token printed by `quorumlog user token`")
 
     def stamp(self) -> Stamp:
         """Return the stamp of the files. Raises UnknownOption if one is missing."""
@@ -95,15 +95,16 @@ class Tls:
 
     def _refuse_password(self) -> str:
         raise errors.UnknownOption(
-            f"tls: key: {self.key}: it is encrypted, and gRPC takes no password",
+            f"tls: key: {self.key}: the key is encrypted, which gRPC does not support",
             hint=f"decrypt it: openssl pkey -in {self.key} -out KEY",
         )
 
     def _what_is_wrong(self, error: ssl.SSLError) -> str:
         if error.reason == "KEY_VALUES_MISMATCH":
-            return f"key: {self.key} does not belong to the certificate {self.cert}"
+            return f"key: {self.key} does not match the certificate {self.cert}"
         return (
-            f"cert, key: {self.cert} and {self.key}: not a certificate and its key ({error.reason or error})"
+            f"cert, key: {self.cert} and {self.key}: not a valid certificate and key "
+            f"({error.reason or error})"
         )
 
     def _check_validity(self, now_s: float) -> None:
@@ -115,10 +116,10 @@ class Tls:
         decoded = decode(os.fspath(self.cert))
         not_before, not_after = decoded["notBefore"], decoded["notAfter"]
         if now_s >= ssl.cert_time_to_seconds(not_after):
-            hint = "have it made again: see `quorumlog certs client --help`"
+            hint = "issue a new certificate: see `quorumlog certs client --help`"
             raise errors.UnknownOption(f"tls: cert: {self.cert}: expired at {not_after}", hint=hint)
         if now_s < ssl.cert_time_to_seconds(not_before):
-            hint = "see that the clock of this machine is right"
+            hint = "check the clock of this machine"
             raise errors.UnknownOption(f"tls: cert: {self.cert}: not valid before {not_before}", hint=hint)
 
     @property
@@ -155,16 +156,16 @@ def authorization_of(tls: Tls | None) -> str:
 def check_user(name: object) -> None:
     """Raise WrongType or UnknownOption unless a user can have this name."""
     if not isinstance(name, str):
-        raise errors.WrongType(f"user name: expected text, got {type(name).__name__}")
+        raise errors.WrongType(f"user name: expected a str, got {type(name).__name__}")
     if not is_name(name):
-        expected = "1 to 64 letters, digits, '.', '_' or '-', first a letter or digit"
+        expected = "1 to 64 letters, digits, '.', '_' or '-', starting with a letter or digit"
         raise errors.UnknownOption(f"user name: expected {expected}")
 
 
 def password_bytes(password: object) -> bytes:
     """Return a password in UTF-8. Raises WrongType, UnknownOption; neither shows the password."""
     if not isinstance(password, str):
-        raise errors.WrongType(f"password: expected text, got {type(password).__name__}")
+        raise errors.WrongType(f"password: expected a str, got {type(password).__name__}")
     if not password.isprintable() or len(password.encode()) > PASSWORD_BYTES_MAX:
         raise errors.UnknownOption(f"password: expected printable text of at most {PASSWORD_BYTES_MAX} bytes")
     return password.encode()

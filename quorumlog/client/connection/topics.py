@@ -204,7 +204,7 @@ async def _acquire(lock: asyncio.Lock | asyncio.Semaphore, topic: str, deadline:
         async with asyncio.timeout(deadline.left_s):
             await lock.acquire()
     except TimeoutError:
-        raise errors.Timeout(f"{topic}: no node has described it in time") from None
+        raise errors.Timeout(f"{topic}: timed out fetching the topic's metadata") from None
 
 
 async def suggest(

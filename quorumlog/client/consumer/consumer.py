@@ -62,9 +62,9 @@ def _checked(topics: Iterable[TopicChoice], options: ConsumerOptions) -> tuple[T
             options.in_group(chosen)
         return chosen
     if options.commit in ("manual", "before"):
-        log.warning("commit=%r has no effect without a group: give the consumer group=, too", options.commit)
+        log.warning("commit=%r has no effect without a group; also set group=", options.commit)
     if any(isinstance(each, re.Pattern) for each in chosen):
-        raise errors.UnknownOption("a regular expression for topics: give the consumer a group, too")
+        raise errors.UnknownOption("topics: a regular expression requires a consumer group")
     return tuple(map(topic_name, chosen))
 
 
@@ -230,7 +230,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         try:
             return await self.__anext__()
         except StopAsyncIteration:
-            raise errors.ClientClosed("the consumer has read up to its end") from None
+            raise errors.ClientClosed("the consumer has reached its end offsets") from None
 
     async def getmany(self, timeout_ms: int | None = None, max_records: int = 500) -> list[Record[K, V]]:
         """Return up to `max_records` records, or [] if none arrives within `timeout_ms`.
@@ -281,7 +281,9 @@ class AsyncConsumer(Surface, Generic[K, V]):
         if given is None or (partitions is not None and places is not None):
             raise errors.WrongType("assign: expected one argument, the (topic, partition) pairs")
         if self._options.group is not None:
-            raise errors.UnknownOption("assign: the group shares out its partitions: leave out group")
+            raise errors.UnknownOption(
+                "assign: not allowed with a group, which assigns the partitions itself"
+            )
         async with self._reading.assigning:
             self._check_open()
             chosen = [parse_partition(each) for each in given]
@@ -460,9 +462,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
     async def _wait_for_more(self, deadline: Deadline | None) -> bool:
         """Return True when something has changed, False at the end or when the time is up."""
         if not self._core.cursors and self._membership is None:
-            raise errors.UnknownOption(
-                "consumer: there is nothing to read: name a topic, or assign() partitions"
-            )
+            raise errors.UnknownOption("consumer: nothing to read; pass a topic, or assign() partitions")
         failure = self._core.take_failure()
         self._reading.follow()
         if failure is not None:

@@ -230,7 +230,7 @@ class ConsumerCore(Generic[K, V]):
         """Raise UnknownPartition if a partition is not read."""
         if partition not in self.cursors:
             name = f"{partition.topic}/{partition.partition}"
-            raise UnknownPartition(f"{name} is not read by this consumer")
+            raise UnknownPartition(f"{name} is not assigned to this consumer")
 
     def revoke(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Give partitions back; return the position of each: the next reader begins there."""

@@ -113,7 +113,7 @@ class Cursor:
         if response.deletes_since and not self.began.covers(response.deletes_since):
             place = f"{self.topic}/{self.partition}"
             raise errors.DeletesMissed(
-                f"{place}: deletions after offset {self.fetched} are gone: begin again"
+                f"{place}: tombstones after offset {self.fetched} were removed before they were read"
             )
 
     def begin_later(self, earliest: int) -> bool:

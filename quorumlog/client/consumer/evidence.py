@@ -34,7 +34,7 @@ class Ending(Enum):
 
     BLOCK = "a `with` block ended normally"
     CLOSE = "close() was called"
-    FAILURE = "an exception is in flight, or ended the program"
+    FAILURE = "an exception is being handled, or ended the program"
 
     @classmethod
     def of_block(cls, error: BaseException | None) -> Ending:
@@ -150,7 +150,9 @@ class TraversedBatch(RecordBatch):
 def warn_of_no_progress(count: int) -> None:
     """Say why a program that ends like this every time gets the same records every time."""
     log.warning(
-        "%d record(s) will be redelivered, because nothing shows that they were processed: "
-        "iterate a batch to its end, and leave a loop over single records inside a `with` block",
+        (
+            "%d record(s) will be redelivered, because they are not known to be processed. Iterate over each "
+            "batch to its end, and break out of a loop over single records only inside a `with` block"
+        ),
         count,
     )

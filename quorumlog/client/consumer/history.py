@@ -58,7 +58,10 @@ async def check_refusal(connection: Connection, group: str, fences: Mapping[Topi
 
 def _other_history(group: str, what: str) -> errors.WrongCluster:
     return errors.WrongCluster(
-        f"group {group}: {what} is of another history: this log was rolled back, or restored again",
+        (
+            f"group {group}: {what} belongs to a different history of the log, which was rolled back or "
+            "restored from a backup"
+        ),
         hint="in the offset store, set the offsets to where the histories diverge (after a restore, the end "
         "of the backup) and the fences to 0; deleting the group's rows also works, but can repeat records",
     )

@@ -81,11 +81,9 @@ class ConsumerOptions:
             parse_start(self.end, name="end")
         check_numbers(self, {"max_buffered_bytes": 1, "max_fetch_bytes": 1})
         if self.group is not None and (self.end is not None or self.reverse or self.partitions is not None):
-            raise errors.UnknownOption(
-                "group: it follows all partitions: leave out end, reverse and partitions"
-            )
+            raise errors.UnknownOption("group: cannot be combined with end, reverse or partitions")
         if self.offsets is not None and self.group is None:
-            raise errors.UnknownOption("offsets: they are those of a group: give group, too")
+            raise errors.UnknownOption("offsets: requires a group")
         if self.from_node is not None and not isinstance(self.from_node, str):
             raise WrongType(f"from_node: expected a str or None, got {shown(self.from_node)}")
         callback("key_deserializer", self.key_deserializer)
@@ -151,5 +149,5 @@ def _partition_numbers(partitions: object) -> tuple[int, ...] | None:
         raise WrongType(f"partitions: expected whole numbers, got {shown(partitions)}")
     numbers = tuple(map(partition_number, islice(partitions, _PARTITIONS_MAX + 1)))
     if len(numbers) > _PARTITIONS_MAX:
-        raise errors.UnknownPartition(f"partitions: a cluster has at most {_PARTITIONS_MAX}, got more")
+        raise errors.UnknownPartition(f"partitions: expected at most {_PARTITIONS_MAX} partitions")
     return numbers

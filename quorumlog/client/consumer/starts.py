@@ -110,7 +110,7 @@ def _milliseconds(moment: object, now: dt.datetime | None, name: str, others: st
     try:
         return int(_datetime(moment, now or dt.datetime.now(dt.UTC)).timestamp() * 1000)
     except (ValueError, OverflowError):
-        expected = f"{others}a datetime, or how long ago: a timedelta or '-1h30m'"
+        expected = f"{others}a datetime, or a relative time (a timedelta or '-1h30m')"
         raise UnknownOption(f"{name}: expected {expected}; got {shown(moment)}") from None
 
 

@@ -27,7 +27,7 @@ FAILED: Final = Metric(
     "quorumlog.client.failed.records",
     "{record}",
     ("client_id", "topic", "error"),
-    "Records that producers accepted, and whose delivery failed.",
+    "Records that a producer accepted but failed to deliver.",
 )
 FETCHED: Final = Metric(
     "quorumlog.client.fetched.records",
@@ -39,13 +39,13 @@ RETRIES: Final = Metric(
     "quorumlog.client.retries",
     "{attempt}",
     ("client_id", "error"),
-    "Failed attempts after which the client tried again.",
+    "Failed attempts that the client retried.",
 )
 THROTTLED: Final = Metric(
     "quorumlog.client.throttled",
     "s",
     ("client_id",),
-    "Time for which a quota throttled producers and consumers.",
+    "Time that producers and consumers were throttled by a quota.",
 )
 DELIVERY: Final = Metric(
     "quorumlog.client.delivery.duration",
@@ -57,31 +57,31 @@ CALL: Final = Metric(
     "quorumlog.client.call.duration",
     "s",
     ("client_id", "method"),
-    "Time of transactions and other single requests, with their retries.",
+    "Duration of transactions and other unary requests, including retries.",
 )
 PRODUCER_BUFFER: Final = Metric(
     "quorumlog.client.producer.buffer",
     "By",
     ("client_id",),
-    "Size of the records that wait for an acknowledgement.",
+    "Size of the records that are waiting for an acknowledgement.",
 )
 PRODUCER_BUFFER_LIMIT: Final = Metric(
     "quorumlog.client.producer.buffer_limit",
     "By",
     ("client_id",),
-    "Size of the buffer at which sending has to wait.",
+    "Capacity of the producer buffer; sending blocks when it is full.",
 )
 CONSUMER_BUFFER: Final = Metric(
     "quorumlog.client.consumer.buffer",
     "By",
     ("client_id",),
-    "Size of the fetched responses that are not unpacked yet.",
+    "Size of the fetched responses that are not decoded yet.",
 )
 LAG: Final = Metric(
     "quorumlog.client.consumer.lag",
     "{record}",
     ("client_id", "group", "topic", "partition"),
-    "Offsets between the program's position and the last known end of the partition.",
+    "Offsets between the consumer's position and the last known end of the partition.",
 )
 
 COUNTERS: Final = (PRODUCED, FAILED, FETCHED, RETRIES, THROTTLED)

@@ -75,7 +75,7 @@ class Meter:
         now_s = time.monotonic()
         if now_s >= self._told_s + _TELL_AGAIN_S:
             waited_s = self._held_back_ms / 1000
-            log.warning("the cluster's quota for this client held it back: for %.1f s so far", waited_s)
+            log.warning("this client is being throttled by a quota (%.1f s so far)", waited_s)
             self._told_s = now_s
 
     def _record(self, metric: catalogue.Metric, amount: float, *labels: str) -> None:

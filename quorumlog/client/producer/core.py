@@ -339,7 +339,7 @@ class ProducerCore:
             self._adopt()
         request = self.in_flight[0] if self.in_flight else None
         if request is None or response.correlation != request.correlation:
-            raise ValueError(f"answer {response.correlation}: it does not belong to the oldest request")
+            raise ValueError(f"response {response.correlation} does not match the oldest request in flight")
         results = response.results[:]  # a list: iterating over protobuf's container ends with an exception
         if len(results) != len(request.batches):
             raise ValueError(f"expected {len(request.batches)} results, got {len(results)}")

@@ -176,7 +176,7 @@ def _check_home(home: object) -> asyncio.AbstractEventLoop:
     """Return the running loop. Raises ClientClosed if `home` is another one, which would not wake it."""
     loop = asyncio.get_running_loop()
     if home is not None and home is not loop:
-        raise ClientClosed("these records were accepted on another event loop: await them there")
+        raise ClientClosed("these records were submitted on another event loop; await them there")
     return loop
 
 

@@ -23,7 +23,9 @@ class PartitionChoice:
             return await self._connection.topics.partitions(topic, deadline=deadline)
         except errors.Unavailable as error:
             raise errors.DeliveryTimeout(
-                f"{error.message}; surely not appended", attempts=error.attempts, outcome_unknown=False
+                f"{error.message}; the record was not written, and is safe to retry",
+                attempts=error.attempts,
+                outcome_unknown=False,
             ) from error
 
     def choose(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int:

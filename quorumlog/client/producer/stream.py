@@ -143,7 +143,7 @@ class PartitionStream:
         """Take note that no answer to a batch will come."""
         self.under_way -= 1
         if not batch.done:
-            self._lost(batch, errors.OutcomeUnknown("the connection was lost before an answer came"))
+            self._lost(batch, errors.OutcomeUnknown("the connection was lost before a response arrived"))
         self._settle()
 
     def expire(self, now_s: float, attempts: tuple[errors.Attempt, ...]) -> None:
@@ -232,12 +232,14 @@ class PartitionStream:
     def _expire(self, batch: Batch, attempts: tuple[errors.Attempt, ...]) -> None:
         if batch.state is State.SENT:
             batch.ambiguous = True
-        message = f"{errors.records(batch.count)} to {batch.topic}/{batch.partition} not acknowledged in time"
+        message = f"delivery of {errors.records(batch.count)} to {batch.topic}/{batch.partition} timed out"
         if batch.ambiguous:
             self._fail(batch, _unknown(batch, message, attempts))
         else:
             error = errors.DeliveryTimeout(
-                f"{message}; surely not appended", attempts=attempts, outcome_unknown=False
+                f"{message}; the batch was not written, and is safe to retry",
+                attempts=attempts,
+                outcome_unknown=False,
             )
             self._fail(batch, error)
 
@@ -268,7 +270,7 @@ class PartitionStream:
         repair, self._repair = self._repair, Repair.NONE
         if repair is Repair.RESTART:
             for batch in [each for each in self.window if each.ambiguous and not each.done]:
-                batch.finish(None, _unknown(batch, "a batch before it was lost", ()))
+                batch.finish(None, _unknown(batch, "an earlier batch was lost", ()))
         self.window = deque(batch for batch in self.window if not batch.done)  # all behind the hole
         if repair is Repair.RENUMBER and not any(batch.ambiguous for batch in self.window):
             self._number_from(self._hole_sequence)
@@ -291,4 +293,4 @@ class PartitionStream:
 
 def _unknown(batch: Batch, message: str, attempts: tuple[errors.Attempt, ...]) -> errors.DeliveryTimeout:
     what = f"{errors.records(batch.count)} to {batch.topic}/{batch.partition}"
-    return errors.DeliveryTimeout(f"{message}; it is unknown whether the log has {what}", attempts=attempts)
+    return errors.DeliveryTimeout(f"{message}; {what} may have been written", attempts=attempts)

@@ -179,4 +179,4 @@ class AsyncJob(Surface, Generic[K, V]):
 
     def _check(self) -> None:
         if self._is_settled:
-            raise errors.InvalidRequest(f"{self!r} is settled already")
+            raise errors.InvalidRequest(f"{self!r} was already acknowledged or rejected")

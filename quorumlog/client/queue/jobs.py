@@ -220,7 +220,7 @@ class QueueJobs:
         """See Jobs."""
         held = self._held_of(job)
         if held is not None and held.attempt == job.attempt:  # else the leader was faster
-            reason = f"the handler has not returned within {self.timeout_s:g} s"
+            reason = f"the handler timed out after {self.timeout_s:g} s"
             self._give_up(job._place, job.record.offset, Failed(job.attempt, None, reason))
 
     async def wind_down(self) -> None:
@@ -364,7 +364,7 @@ class QueueJobs:
             await self._return([(place, each) for each in range(offset, end)])
             raise
         except QuorumlogError as error:
-            log.warning("%s/%d: jobs cannot be read: %s", given.topic, given.partition, error)
+            log.warning("%s/%d: cannot read jobs: %s", given.topic, given.partition, error)
             if error.retriable or isinstance(error, errors.PermissionDenied):  # no fault of the jobs
                 await self._return([(place, each) for each in range(offset, end)])
             else:
@@ -423,7 +423,7 @@ class QueueJobs:
     def _add(self, place: JobPlace, attempt: int, record: Record, result: Deserialized) -> None:
         if isinstance(result, errors.DeserializationFailed):
             log.warning(
-                "%s/%d offset %d has failed: %s", record.topic, record.partition, record.offset, result
+                "the job at %s/%d offset %d failed: %s", record.topic, record.partition, record.offset, result
             )
             self._give_up(place, record.offset, Failed(attempt, None, str(result)[:200]))
             return

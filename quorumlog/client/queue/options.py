@@ -35,7 +35,9 @@ class QueueOptions:
 
     def __post_init__(self) -> None:
         if not self.topics:
-            raise errors.UnknownOption("queue: name its topics: client.queue('jobs', group='mail')")
+            raise errors.UnknownOption(
+                "queue: requires at least one topic: client.queue('jobs', group='mail')"
+            )
         whole_number("concurrency", self.concurrency, 1, CONCURRENCY_MAX)
         if self.max_attempts is not None:
             whole_number("max_attempts", self.max_attempts, 1, 1_000)

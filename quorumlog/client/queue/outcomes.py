@@ -134,7 +134,7 @@ class Outcomes:
     def disconnected(self) -> None:
         """The stream has ended: no answer comes any more."""
         if self._heard is not None and not self._heard.done():
-            self._heard.set_exception(errors.Unavailable("the connection to the leader broke"))
+            self._heard.set_exception(errors.Unavailable("the connection to the leader was lost"))
             self._heard.exception()  # it may be that nothing was sent yet
 
     def end(self) -> None:
@@ -196,7 +196,7 @@ class Outcomes:
             except QuorumlogError as error:
                 if error.retriable or error.outcome_unknown:
                     if time.monotonic() > message.since_s + self._patience_s:
-                        _leave_unknown(message, f": {error}")
+                        _leave_unknown(message, str(error))
                         return
                     await asyncio.sleep(_AGAIN_S)
                     continue
@@ -207,8 +207,8 @@ class Outcomes:
             return
 
 
-def _leave_unknown(message: _Message, why: str = " any more: its queue was closed") -> None:
-    problem = f"no leader hears of the job{why}. It may come again"
+def _leave_unknown(message: _Message, why: str = "the queue was closed") -> None:
+    problem = f"could not report the job's outcome to the leader ({why}); the job may be redelivered"
     message.answered.set_exception(errors.OutcomeUnknown(problem))
     message.answered.exception()  # it may be that no one waits
 

@@ -71,7 +71,7 @@ class AsyncQueue(Surface, Generic[K, V]):
         self._ending = asyncio.Lock()
 
     def __repr__(self) -> str:
-        state = "closed" if self._is_closed else "open" if self._membership is not None else "not begun"
+        state = "closed" if self._is_closed else "open" if self._membership is not None else "not started"
         return f"<{type(self).__name__} {self._options.group!r}: {state}>"
 
     async def __aenter__(self) -> AsyncQueue[K, V]:

@@ -73,7 +73,7 @@ class JobSender:
         """Return the topic that jobs are sent to. Raises UnknownOption."""
         names = self._options.topics
         if len(names) != 1 or not isinstance(names[0], str) or "*" in names[0]:
-            raise errors.UnknownOption("send: the queue has several topics: use a producer to send to one")
+            raise errors.UnknownOption("send: the queue has several topics; use a producer to choose one")
         return names[0]
 
     async def _open_delays(self) -> str:
@@ -107,7 +107,7 @@ class JobSender:
 def _delay_ms(delay: str | dt.timedelta | None, at: object, now_ms: int) -> int:
     """Return how long a job is to wait. Raises WrongType, InvalidRequest."""
     if at is not None and delay is not None:
-        raise errors.UnknownOption("delay, at: give one of them")
+        raise errors.UnknownOption("delay, at: expected only one of them")
     if at is None:
         delay_ms = 0 if delay is None else duration_ms("delay", delay)
     elif isinstance(at, dt.datetime):

@@ -112,8 +112,8 @@ class Workers:
         for task, slot in list(slots.items()):
             if slot.job is None or slot.job.is_settled or slot.job._left_s > 0:
                 continue
-            fate = "its thread is left running" if slot.is_in_thread else "it is cancelled"
-            log.warning("%r failed: the handler timeout is over, and %s", slot.job, fate)
+            fate = "its thread is left running" if slot.is_in_thread else "it was cancelled"
+            log.warning("%r failed: the handler timed out, and %s", slot.job, fate)
             slot.job._time_out()
             slot.is_replaced = True
             if not slot.is_in_thread:
@@ -123,7 +123,7 @@ class Workers:
             slots.update([self._new_slot(handler)])
         if len(replaced) > HUNG_MAX:
             raise QuorumlogError(
-                f"more than {HUNG_MAX} handlers hang beyond their timeout: restart the process"
+                f"more than {HUNG_MAX} handlers are still running after their timeout; restart the process"
             )
 
     async def _work(self, handler: _Handler, slot: _Slot) -> None:
@@ -160,7 +160,7 @@ class Workers:
             try:
                 await (job.ack() if raised is None else job.nack(reason=repr(raised)))
             except QuorumlogError as error:  # the next jobs may fare better
-                log.warning("%r may come again: %s", job, error)
+                log.warning("%r may be redelivered: %s", job, error)
         return raised
 
 

@@ -121,14 +121,14 @@ class TableFollower:
             try:
                 await self._follow()
             except (errors.OffsetOutOfRange, errors.DeletesMissed, errors.UnknownTopic) as error:
-                logger.info("table %s begins again: %s", self._topic, error)
+                logger.info("table %s is reloading from the start: %s", self._topic, error)
                 self._begin_again()
                 if not isinstance(error, errors.TopicReplaced):
                     await asyncio.sleep(RETRY_S)  # a deleted topic may be created again
             except errors.QuorumlogError as error:
                 if not error.retriable:
                     raise
-                logger.warning("table %s does not get any newer: %s", self._topic, error)
+                logger.warning("table %s has stopped updating: %s", self._topic, error)
                 await asyncio.sleep(RETRY_S)
 
     def _begin_again(self) -> None:

@@ -50,7 +50,7 @@ class Serdes(Generic[K, V]):
             key = self.key_serializer(key)
         content = arguments.content("key", key)
         if content is None:
-            raise WrongType("key: a table has no entry without a key, got None")
+            raise WrongType("key: a table entry requires a key, got None")
         return content
 
     def value_bytes(self, value: Any) -> bytes | None:
@@ -223,7 +223,7 @@ class AsyncTable(Surface, Generic[K, V]):
         while True:
             found = self._store.get(key)
             if (None if found is None else found.place) != place:
-                raise errors.GuardFailed(f"{self._topic}: the key {key!r} has changed meanwhile")
+                raise errors.GuardFailed(f"{self._topic}: the key {key!r} has changed since it was read")
             try:
                 return await self._send_guarded(key, value, partition)
             except errors.GuardFailed as error:

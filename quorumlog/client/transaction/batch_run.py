@@ -168,7 +168,10 @@ class BatchRun:
             async with asyncio.timeout(_LAST_STEP_S):
                 await self._commit()
         except (QuorumlogError, TimeoutError) as error:
-            log.warning("the last results may not be written, and their records be redelivered: %r", error)
+            log.warning(
+                "the last results may not have been written, so their input records may be redelivered: %r",
+                error,
+            )
 
     # Committing.
 
@@ -181,7 +184,7 @@ class BatchRun:
             try:
                 await self._write_finished()
             except errors.GroupFenced as error:
-                log.info("the rest of %d records is processed again: %s", len(self._records), error)
+                log.info("reprocessing the remainder of %d records: %s", len(self._records), error)
                 self._is_over = True
             self._is_over = self._is_over or not self._group.may_keep(self._fences)
             self._due_s, self._size = time.monotonic() + STEP_S, 0

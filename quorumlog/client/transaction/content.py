@@ -64,7 +64,7 @@ class Content:
         size = self.size + record.size + _RECORD_OVERHEAD_BYTES
         if size > TRANSACTION_BYTES_MAX:
             raise TransactionTooLarge(
-                f"transaction: at most {TRANSACTION_BYTES_MAX // MIB} MiB of records: this one does not fit"
+                f"transaction: this record exceeds the limit of {TRANSACTION_BYTES_MAX // MIB} MiB of records"
             )
         self.size = size
         self.records.append(Sent(topic, record, partition))
@@ -73,7 +73,7 @@ class Content:
         """Add the records of another one. Raises TransactionTooLarge, and then nothing has changed."""
         if self.size + other.size > TRANSACTION_BYTES_MAX:
             problem = f"at most {TRANSACTION_BYTES_MAX // MIB} MiB of records"
-            raise TransactionTooLarge(f"transaction: {problem}: {len(other.records)} more do not fit")
+            raise TransactionTooLarge(f"transaction: {problem}; cannot add {len(other.records)} more")
         self.size += other.size
         self.records += other.records
 

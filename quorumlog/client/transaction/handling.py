@@ -138,10 +138,10 @@ class _Calls:
         what = "its dead letter" if outcome.reason else "its results"
         problem = f"{_place(record)}: {what} cannot be written: {error.message}"
         if topic is not None and not outcome.reason:
-            log.warning("%s: the record goes to %s", problem, topic)
+            log.warning("%s: sending the record to the dead-letter topic %s", problem, topic)
             return self._dead(topic, record, outcome.attempts, repr(error))
         if topic is not None and outcome.has_record and isinstance(error, RecordTooLarge | EncodingFailed):
-            log.warning("%s: the letter only says where the record is", problem)
+            log.warning("%s: the dead letter contains only the record's location", problem)
             return self._dead(topic, record, outcome.attempts, outcome.reason, unread=error.message)
         error.message, error.args = problem, (problem,)
         raise error
@@ -151,7 +151,9 @@ class _Calls:
         if self._how.dead_letters is not None:
             return self._dead(self._how.dead_letters, record, attempts, repr(error))
         if not isinstance(error, Exception):  # else the call would seem to be cancelled
-            raise QuorumlogError(f"{_place(record)}: what the handler awaits was cancelled") from error
+            raise QuorumlogError(
+                f"{_place(record)}: an operation that the handler awaited was cancelled"
+            ) from error
         error.add_note(f"while handling {_place(record)}")
         raise error
 

@@ -241,5 +241,5 @@ class AsyncOutbox(Surface, Generic[K, V]):
         if not self._is_open:
             raise errors.ClientClosed("the outbox is not open: use it with `async with`")
         if mark <= self._last_mark:
-            problem = f"mark: expected one above {self._last_mark}, got {mark}"
+            problem = f"mark: expected a value above {self._last_mark}, got {mark}"
             raise errors.AlreadyDone(problem, metadata={"mark": str(self._last_mark)})

@@ -194,7 +194,9 @@ class AsyncProcessor(Surface, Generic[K, V]):
             if count == 1:
                 raise
             self.max_records = count // 2
-            log.warning("a step is repeated, and takes %d records from now on: %s", self.max_records, error)
+            log.warning(
+                "retrying the step, with at most %d records per step from now on: %s", self.max_records, error
+            )
         records = await self._next_records()
         if not records:
             return None
@@ -246,7 +248,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
                 await self._write(batch.transaction, batch._records)
             self._pace(len(batch), took_s, is_lost=False)
         except errors.GroupFenced as error:
-            log.info("%d records are processed again: %s", len(batch), error)
+            log.info("reprocessing %d records: %s", len(batch), error)
             self._pace(len(batch), took_s, is_lost=True)
         except (errors.OutcomeUnknown, errors.Unavailable) as error:
             await self._pause(error)
@@ -259,7 +261,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         except (errors.UnknownTopic, errors.PermissionDenied) as error:
             if await self._consumer._group.can_read(fences_of(records)):
                 raise
-            raise errors.GroupFenced(f"a topic of the step cannot be read any more: {error}") from error
+            raise errors.GroupFenced(f"an input topic can no longer be read: {error}") from error
         self._failures = 0
 
     def _pace(self, count: int, took_s: float, *, is_lost: bool) -> None:
@@ -271,8 +273,10 @@ class AsyncProcessor(Surface, Generic[K, V]):
         if is_lost and took_s > slow_s:
             self._paced_records = max(1, int(count * slow_s / took_s / 2))
             log.warning(
-                "a step of %d records lost its partitions after %.1f s, so the next one takes %d: "
-                "lower max_records to avoid the repeat",
+                (
+                    "a step of %d records lost its partitions after %.1f s, so the next step takes %d; lower "
+                    "max_records to avoid reprocessing"
+                ),
                 count,
                 took_s,
                 self._paced_records,
@@ -282,5 +286,5 @@ class AsyncProcessor(Surface, Generic[K, V]):
 
     async def _pause(self, error: QuorumlogError) -> None:
         self._failures += 1
-        log.warning("nothing can be written or read now, trying again: %s", error)
+        log.warning("the cluster is unavailable; retrying: %s", error)
         await asyncio.sleep(_AGAIN.pause_s(self._failures, self._random))

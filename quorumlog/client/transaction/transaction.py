@@ -74,12 +74,14 @@ class AsyncTransaction(Surface, Generic[K, V]):
     def __repr__(self) -> str:
         state = "applied" if self._is_applied else "not applied"
         if self._is_applied is None:
-            state = "of unknown outcome" if self._unresolved else "not sent"
+            state = "outcome unknown" if self._unresolved else "not sent"
         return f"<{type(self).__name__} of {errors.records(len(self._content.records))}: {state}>"
 
     async def __aenter__(self) -> AsyncTransaction[K, V]:
         if self._is_over:
-            raise errors.InvalidRequest("a transaction is used once: call client.transaction() for another")
+            raise errors.InvalidRequest(
+                "a transaction cannot be reused; call client.transaction() for a new one"
+            )
         self._connection.check_usable()
         return self
 
@@ -154,9 +156,9 @@ class AsyncTransaction(Surface, Generic[K, V]):
         self._check_open()
         group = consumer._group
         if group.options.commit != "manual":
-            raise errors.InvalidRequest('the consumer commits by itself: make it with commit="manual"')
+            raise errors.InvalidRequest('the consumer commits automatically; create it with commit="manual"')
         if self._consumed not in (None, group):
-            raise errors.InvalidRequest("a transaction commits the offsets of one consumer")
+            raise errors.InvalidRequest("a transaction can commit the offsets of only one consumer")
         self._consumed = group
 
     def ack(self, job: AsyncJob[Any, Any]) -> None:
@@ -175,7 +177,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
     def result(self) -> TransactionResult:
         """The metadata of the records, in send order. Raises InvalidRequest before a successful commit."""
         if self._result is None:
-            raise errors.InvalidRequest("the transaction was not applied: leave its block first")
+            raise errors.InvalidRequest("the transaction is not applied until its `with` block exits")
         return self._result
 
     async def outcome(self) -> bool:
@@ -219,7 +221,9 @@ class AsyncTransaction(Surface, Generic[K, V]):
             await self._consumed.commit(self._offsets)
         for job in self._jobs:
             if not await job.ack():
-                raise errors.GroupFenced(f"{job!r} is another consumer's by now: the queue was moved")
+                raise errors.GroupFenced(
+                    f"{job!r} was reassigned to another worker, because the queue's offsets were reset"
+                )
         self._result, self._is_applied = TransactionResult((), self._connection.session, False), True
 
     async def _apply(self) -> None:
@@ -257,4 +261,4 @@ class AsyncTransaction(Surface, Generic[K, V]):
 
     def _check_open(self) -> None:
         if self._is_over:
-            raise errors.InvalidRequest("the transaction's block has ended: nothing can be added")
+            raise errors.InvalidRequest("cannot add to a transaction after its `with` block has exited")

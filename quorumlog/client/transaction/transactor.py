@@ -140,7 +140,7 @@ class Transactor:
         except errors.UnknownProducer as error:
             pending, self.pending, self._producer_id = self.pending, None, 0
             if pending is not None:
-                problem = "the cluster has forgotten the producer of the transaction, and its outcome with it"
+                problem = "the transaction's producer has expired on the cluster, so the outcome is unknown"
                 raise Forgotten(problem, attempts=error.attempts) from error
             if self.name:
                 raise
@@ -162,7 +162,10 @@ class Transactor:
         except (errors.OutcomeUnknown, errors.ProducerFenced):
             raise
         except QuorumlogError as error:
-            problem = f"an earlier attempt may or may not have been applied; the last one: {refusal.message}"
+            problem = (
+                "an earlier attempt may or may not have been applied; the last attempt failed: "
+                f"{refusal.message}"
+            )
             raise errors.OutcomeUnknown(problem, attempts=error.attempts) from error
 
     async def _commit(

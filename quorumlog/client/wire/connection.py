@@ -152,7 +152,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
             if not self._welcome.done():
                 self._welcome.set_result(None)
         elif kind != Kind.PONG:
-            raise BadFrame(f"kind {kind}")
+            raise BadFrame(f"unexpected frame kind {kind}")
 
     def get_buffer(self, sizehint: int) -> memoryview:
         """See asyncio."""
@@ -184,7 +184,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         try:
             failure = service_pb2.Failure.FromString(payload)
         except DecodeError as problem:
-            raise BadFrame("no failure") from problem
+            raise BadFrame("refusal without a Failure message") from problem
         error = refusal(failure.reason, failure.message, failure.metadata, self.address)
         if (answered := self._calls.get(number)) is not None and not answered.done():
             answered.set_exception(error)
@@ -215,7 +215,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
                 next_s = min(next_s, deadline_s)
             elif not (answered := self._calls[number]).done():
                 self.send(Kind.CANCEL, number)
-                cause = "no answer in time"
+                cause = "request timed out"
                 answered.set_exception(errors.Timeout(cause, attempts=[Attempt(self.address, cause)]))
         if next_s < math.inf:
             self._expire_at(next_s)
@@ -239,7 +239,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         loop = asyncio.get_running_loop()
         silent_s = loop.time() - self._heard_s
         if silent_s >= _SILENT_S:
-            self._why = lost(self.address, f"the node has said nothing for {silent_s:.0f} s")
+            self._why = lost(self.address, f"no data from the node for {silent_s:.0f} s")
             self.transport.abort()
             return
         if silent_s >= _ASK_S:

@@ -184,7 +184,7 @@ class WireLink:
                 await connection.welcomed()
             self._connections[address] = connection
         except (OSError, ssl.SSLError, TimeoutError, errors.UnknownOption) as error:
-            log.debug("%s: no fast wire at %s: %s", address, wire, error)
+            log.debug("%s: cannot connect to the fast wire at %s: %s", address, wire, error)
             self._not_before_s[address] = time.monotonic() + _AGAIN_S
         finally:
             del self._dialling[address]

@@ -166,7 +166,7 @@ class Reader:
             async with asyncio.timeout(self._connection.options.attempt_timeout_ms / 1000):
                 if not is_confirmed and not await stream.accepted():
                     await stream.read()  # raises why it was refused
-                    raise lost(target.address, "the node ended the stream")
+                    raise lost(target.address, "the node closed the stream")
         self._connection.good(target)
         return stream, target
 
@@ -177,7 +177,7 @@ class Reader:
         while not cursor.exhausted:
             response = await stream.read()
             if response is None:
-                raise lost(target.address, "the node ended the stream")
+                raise lost(target.address, "the node closed the stream")
             self._connection.good(target)
             if not admission.admits(response) and not await admission.hold_stream():
                 self._is_at_tail = False
@@ -228,7 +228,7 @@ class Reader:
         try:
             yield
         except TimeoutError:
-            cause = "no answer in time"
+            cause = "request timed out"
             error = errors.Timeout(cause, attempts=[Attempt(target.address, cause)])
             self._connection.bad(target, error)
             raise error from None

@@ -64,7 +64,11 @@ class Expressions:
                 verdict = await _line(child.stdout, MATCH_S)
                 self._verdicts[name] = verdict.startswith(b"1")
                 if not verdict:
-                    log.warning("topic %s is left out: matching it takes more than %g s", name, MATCH_S)
+                    log.warning(
+                        "skipping topic %s: matching it against the pattern takes more than %g s",
+                        name,
+                        MATCH_S,
+                    )
                     break
             return True
         finally:

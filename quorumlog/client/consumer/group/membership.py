@@ -128,7 +128,7 @@ class Membership(Generic[H]):
             self.asked()
         except TimeoutError:
             self._give_up()
-            raise errors.Timeout(f"group {self._options.group}: no leader has let this consumer in") from None
+            raise errors.Timeout(f"group {self._options.group}: timed out joining the group") from None
         except BaseException:
             self._give_up()
             raise
@@ -155,7 +155,7 @@ class Membership(Generic[H]):
         if self._failure is not None:
             raise self._failure
         if self.holdings and time.monotonic() > self._stream.alive_s + self._lease_s:
-            self._warn_of_lost_lease(self._own_fault(self._stream.alive_s) or "the leader does not answer")
+            self._warn_of_lost_lease(self._own_fault(self._stream.alive_s) or "the leader is not responding")
             self._stream.break_off()  # the next one says that it has nothing
             self.holdings.stop()
             self._begin(self.holdings.lose())
@@ -194,7 +194,7 @@ class Membership(Generic[H]):
                 async with asyncio.timeout(_LEAVE_S):
                     await self._leave()
             except (QuorumlogError, TimeoutError) as error:
-                log.debug("group %s: leaving: %s", self._options.group, error)
+                log.debug("group %s: failed to leave the group: %s", self._options.group, error)
             finally:
                 self._end()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -316,7 +316,7 @@ class Membership(Generic[H]):
                 if await self._subscription.refresh():
                     await self._stream.subscribe(self._join())
             except QuorumlogError as error:  # the next round tries again
-                log.debug("group %s: looking for topics: %s", self._options.group, error)
+                log.debug("group %s: failed to refresh the subscribed topics: %s", self._options.group, error)
 
     async def _follow_news(self) -> None:
         while True:
@@ -343,11 +343,11 @@ class Membership(Generic[H]):
             return ""
         return (
             f"the event loop was blocked, or the process paused, for about {seconds:.1f} s (move blocking "
-            "calls to a thread, take fewer records at a time, or raise session_timeout_ms)"
+            "calls to a thread, fetch fewer records at a time, or raise session_timeout_ms)"
         )
 
     def _warn_of_lost_lease(self, why: str) -> None:
-        log.warning("group %s: %s: another consumer goes on", self._options.group, why)
+        log.warning("group %s: %s: another consumer takes over", self._options.group, why)
 
     # Tasks.
 

@@ -63,7 +63,9 @@ class GroupOptions:
         text("group", self.group)
         text("instance_id", self.instance_id)
         if not self.topics:
-            raise errors.UnknownOption("group: name its topics: client.consumer('orders', group='billing')")
+            raise errors.UnknownOption(
+                "group: requires at least one topic: client.consumer('orders', group='billing')"
+            )
         for topic in self.topics:
             check_choice(topic)
         if isinstance(self.commit, str | bool) and str(self.commit).lower() in _AUTO_COMMIT:
@@ -78,7 +80,13 @@ class GroupOptions:
     def told_of_gap(self, partition: TopicPartition, first: int, after: int) -> None:
         """Tell the program, or its log, of records that retention took before the group had read them."""
         place = f"{partition.topic}/{partition.partition}"
-        log.warning("group %s: %s: offsets %d to %d are gone unread", self.group, place, first, after - 1)
+        log.warning(
+            "group %s: %s: offsets %d to %d were deleted before they were read",
+            self.group,
+            place,
+            first,
+            after - 1,
+        )
         if self.on_gap is not None:
             try:
                 self.on_gap(partition, first, after)
@@ -93,5 +101,5 @@ def start_settings(start: StartAt) -> entry_pb2.GroupSettings:
     if start == LATEST:
         return entry_pb2.GroupSettings(latest=True)
     if start.append_time_ms is None:
-        raise errors.UnknownOption("start: a group begins at 'earliest', 'latest' or a time")
+        raise errors.UnknownOption("start: with a group, expected 'earliest', 'latest' or a time")
     return entry_pb2.GroupSettings(start_time_ms=start.append_time_ms)

@@ -205,7 +205,7 @@ class MemberPartitions:
                 return False
             except Exception as error:  # noqa: BLE001 - whatever the driver raises
                 failures += 1
-                log.warning("group %s: the offsets cannot be read: %r", self.options.group, error)
+                log.warning("group %s: cannot load the stored offsets: %r", self.options.group, error)
                 await asyncio.sleep(_CLAIM_AGAIN.pause_s(failures, self._connection.random))
         marks = getattr(store, "_history_marks", {})
         while True:
@@ -236,7 +236,7 @@ class MemberPartitions:
             for partition in kept:
                 del self._grants[partition]
         except QuorumlogError as error:
-            log.debug("group %s: giving partitions back: %s", self.options.group, error)
+            log.debug("group %s: failed to release partitions: %s", self.options.group, error)
             self._reading.end(_kept(grants, self._grants))
             self._stream.break_off()  # on the next one the leader says what has become of them
         finally:
@@ -414,13 +414,13 @@ class MemberPartitions:
         abandoned, self._abandoned = sorted(self._abandoned), set()
         if abandoned:
             names = ", ".join(f"{each.topic}/{each.partition}" for each in abandoned[:5])
-            problem = f"{names}: lost before the commit: the records come again, here or elsewhere"
+            problem = f"{names}: the assignment was lost before the commit; the records will be redelivered"
             raise errors.GroupFenced(f"group {self.options.group}: {problem}")
 
     def _grant(self, partition: TopicPartition) -> _Grant:
         if partition not in self._grants:
             place = f"{partition.topic}/{partition.partition}"
-            raise errors.GroupFenced(f"group {self.options.group}: {place} is not this consumer's")
+            raise errors.GroupFenced(f"group {self.options.group}: {place} is not assigned to this consumer")
         return self._grants[partition]
 
     # Transactions with the offsets of this consumer.

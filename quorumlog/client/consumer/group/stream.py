@@ -77,7 +77,7 @@ class MemberStream:
                     else:
                         self._sort(message)
         except TimeoutError:
-            error = lost(target.address, "no heartbeat was answered")
+            error = lost(target.address, "heartbeat timed out")
             self._connection.bad(target, error)
             raise error from None
         except QuorumlogError as error:
@@ -128,7 +128,7 @@ class MemberStream:
         """Send a message. Raises Unavailable."""
         async with self._saying:  # gRPC ends a stream with two writes at the same time
             if self._open is None or not await self._open.write(message.SerializeToString()):
-                raise errors.Unavailable(f"group {self.group}: no connection to the leader now")
+                raise errors.Unavailable(f"group {self.group}: not connected to the leader")
 
     @property
     def _patience_s(self) -> float:
@@ -169,6 +169,6 @@ class MemberStream:
         self._beats.clear()
         for waiting in self._commits.values():
             if not waiting.done():
-                waiting.set_exception(errors.OutcomeUnknown("the connection to the leader broke"))
+                waiting.set_exception(errors.OutcomeUnknown("the connection to the leader was lost"))
                 waiting.exception()  # it may be that no one waits any more
         stream.cancel()

@@ -28,7 +28,7 @@ def check_choice(value: object) -> None:
     if not isinstance(value, re.Pattern):
         topic_name(value)
     elif not isinstance(value.pattern, str):
-        raise WrongType(f"topic: expected a regular expression for str, got {shown(value)}")
+        raise WrongType(f"topic: expected a str pattern, got {shown(value)}")
 
 
 async def why_unreadable(
@@ -86,7 +86,7 @@ class Subscription:
             return False
         if topic not in self._reported:
             self._reported.add(topic)
-            log.warning("topic %s is left out of the subscription: %s", topic, error)
+            log.warning("topic %s is excluded from the subscription: %s", topic, error)
         return True
 
     async def narrow(self, *, with_patterns: bool, is_new: bool) -> None:
@@ -101,7 +101,7 @@ class Subscription:
             matcher = Expressions(expressions) if patterns else self._matcher
             await self._match(matcher, check_all=True)
             if patterns and (self._matching or not is_new):
-                log.warning("%s: only the matching topics that this client may read are subscribed", patterns)
+                log.warning("%s: subscribing only to the matching topics that this client may read", patterns)
                 self.patterns, self._matcher = [], matcher
 
     async def refresh(self) -> bool:
@@ -125,12 +125,12 @@ class Subscription:
         self._denied = denied
         matching = [name for name in matching if name not in denied]
         if (size := sum(len(name) + _NAME_OVERHEAD for name in matching)) > _NAMES_MAX:
-            problem = f"{len(matching)} topics match, with {size} bytes of names: at most {_NAMES_MAX}"
+            problem = f"{len(matching)} topics match, with {size} bytes of names; the limit is {_NAMES_MAX}"
             if not self._matching:
                 raise InvalidRequest(
                     f"subscription: {problem}", hint="use a pattern with *, such as 'orders.*'"
                 )
-            log.warning("%s; new topics are left out", problem)
+            log.warning("%s; new topics are not subscribed", problem)
             return False
         before, self._matching = self._matching, matching
         return matching != before
