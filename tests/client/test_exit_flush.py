@@ -199,7 +199,7 @@ def test_reprs_say_servers_leader_and_state() -> None:
     client = Client("a:1,b:2")
     producer = client.producer()
     assert repr(client) == "<Client a:1,b:2, leader unknown>"
-    assert repr(producer) == "<Producer a:1,b:2, leader unknown: 0 records under way>"
+    assert repr(producer) == "<Producer a:1,b:2, leader unknown: 0 records in flight>"
     producer.close()
     client.close()
     assert repr(client) == "<Client a:1,b:2, closed>"

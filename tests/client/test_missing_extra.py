@@ -21,7 +21,7 @@ def test_a_producer_says_so_before_it_takes_a_record(
 ) -> None:
     with quorumlog.open(tmp_path / "log") as log:
         uninstall(monkeypatch, module)
-        with pytest.raises(MissingExtra, match=f"^compression_type: .* needs {module}.*: {LINE}$"):
+        with pytest.raises(MissingExtra, match=f"^compression_type: .* requires {module}.*: {LINE}$"):
             log.producer(compression_type=codec)
         log.producer().close()
 

@@ -101,7 +101,7 @@ class Meeting:
 
 @pytest.mark.parametrize("model", [Meeting, int, 5, Drink("tea")])
 def test_other_classes_are_refused_at_once(model: Any) -> None:
-    with pytest.raises(WrongType, match=r"Meeting cannot be read|expected a dataclass"):
+    with pytest.raises(WrongType, match=r"Meeting cannot be decoded|expected a dataclass"):
         ModelDeserializer(model)
 
 

@@ -161,7 +161,7 @@ async def test_the_delivery_timeout_says_unknown_with_the_endpoints_tried(cluste
         await producer.send("one", b"1")
         for node in cluster.nodes.values():
             node.stalled = True
-        with pytest.raises(errors.DeliveryTimeout, match="unknown") as failed:
+        with pytest.raises(errors.DeliveryTimeout, match="may have been written") as failed:
             await producer.send("one", b"2")
         assert failed.value.outcome_unknown
         assert cluster.nodes["n1"].address in str(failed.value)

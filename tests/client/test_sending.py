@@ -109,7 +109,8 @@ async def test_an_unreadable_record_raises_once_and_no_other_is_lost(both: Both,
             seen: list[Any] = []
             for place in (2, 4):
                 failed = pytest.raises(
-                    errors.DeserializationFailed, match=f"one/0 at offset {place}: the value"
+                    errors.DeserializationFailed,
+                    match=f"one/0 at offset {place}: cannot deserialize the value",
                 )
                 with failed as bad:
                     await take_all(consumer, at_once, seen)

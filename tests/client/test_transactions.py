@@ -102,7 +102,7 @@ async def test_a_transaction_appends_everything_and_says_where(log: AsyncEmbedde
     assert await tx.outcome()
     assert await values(log, "orders") == [b"first", b"third"]
     assert "applied" in repr(tx)
-    with pytest.raises(InvalidRequest, match="once"):
+    with pytest.raises(InvalidRequest, match="cannot be reused"):
         await tx.__aenter__()
     with pytest.raises(InvalidRequest, match="ended"):
         tx.send("orders", b"late")

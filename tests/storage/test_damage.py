@@ -321,7 +321,7 @@ def test_a_sealed_log_file_that_was_cut_short_is_fenced_as_a_whole() -> None:
     log = open_log(disk)
     for each in frames[:2]:
         assert not serves(log, each)
-    with pytest.raises(Damaged, match="fenced"):
+    with pytest.raises(Damaged, match="quarantined"):
         log.read_body(1, SEGMENT_HEADER_BYTES, 10)
     assert [file.name for file in log.fenced] == [path(1, "log").name]
     assert serves(log, frames[2])
@@ -414,7 +414,7 @@ def test_too_many_open_files_is_an_error_of_the_moment() -> None:
     disk, frames = three_segments()
     log = open_log(disk)
     disk.fail("open", errno.EMFILE)
-    with pytest.raises(Damaged, match="cannot be read"):
+    with pytest.raises(Damaged, match="temporarily unreadable"):
         log.read(1)
     assert log.damage == []
     assert serves(log, frames[0])

@@ -257,7 +257,7 @@ def test_a_log_that_is_closed_amid_an_install_is_finished_when_it_is_opened() ->
     installation = model.log.begin_install(header_of(BASE, 7), state_of(BASE))
     installation.prepare()
     model.log.switch_to(installation)
-    with pytest.raises(AssertionError, match="is being installed"):
+    with pytest.raises(AssertionError, match="being replaced"):
         fill(model.log, 1)
     model.log.close()
     assert is_new(open_log(disk))

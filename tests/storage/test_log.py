@@ -88,7 +88,7 @@ def test_it_asks_for_the_next_segment_when_half_full() -> None:
 
 def test_the_first_entry_must_start_a_segment_and_no_other_may_unasked() -> None:
     log = open_log(SimulatedDisk())
-    with pytest.raises(AssertionError, match="segment-start flag"):
+    with pytest.raises(AssertionError, match="starts a segment"):
         log.append([next_frame(log, b"", rolls=False)])
     fill(log, 1)
 

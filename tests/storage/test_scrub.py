@@ -296,7 +296,7 @@ def test_a_fenced_segment_is_refused_and_all_else_goes_on() -> None:
         lambda: log.read_body(1, SEGMENT_HEADER_BYTES, 1),
     ]
     for read in refused:
-        with pytest.raises(Damaged, match="fenced") as caught:
+        with pytest.raises(Damaged, match="quarantined") as caught:
             read()
         assert (caught.value.file, caught.value.entry) == (path(1, "log").name, 2)
     assert [log.term_at(index) for index in (0, 1, 2, 3)] == [0, 1, 1, 1], "terms are not of the bad bytes"
@@ -317,7 +317,7 @@ def test_a_fenced_view_is_not_opened_and_a_table_that_is_bad_fences_it() -> None
     with pytest.raises(Damaged):
         view.rows(7, 0, 0, 1000, 10)
     assert list(log.fenced) == [SealedFile(1, "view")]
-    with pytest.raises(Damaged, match="fenced"):
+    with pytest.raises(Damaged, match="quarantined"):
         log.open_view(1)
     log.open_view(3)
 
