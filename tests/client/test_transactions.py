@@ -72,7 +72,7 @@ async def test_names_are_listed_and_forgotten(log: AsyncEmbeddedLog) -> None:
     assert listed.last_ms > 0
     await log.forget_producer("relay")
     assert await log.list_producers() == []
-    with pytest.raises(UnknownProducer, match="no producer has the name 'relay'"):
+    with pytest.raises(UnknownProducer, match="producer 'relay' does not exist"):
         await log.forget_producer("relay")
     async with log.outbox("relay") as outbox:
         assert outbox.mark == 0
@@ -104,7 +104,7 @@ async def test_a_transaction_appends_everything_and_says_where(log: AsyncEmbedde
     assert "applied" in repr(tx)
     with pytest.raises(InvalidRequest, match="cannot be reused"):
         await tx.__aenter__()
-    with pytest.raises(InvalidRequest, match="ended"):
+    with pytest.raises(InvalidRequest, match="has exited"):
         tx.send("orders", b"late")
 
 

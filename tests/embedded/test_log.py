@@ -134,7 +134,7 @@ async def test_settings_are_those_of_a_node(open_log: Open, path: Path) -> None:
             for _ in range(4):
                 await producer.send("orders", bytes(40_000))
         assert (await log.status()).nodes[0].segments > 1
-    with pytest.raises(UnknownOption, match=r"the nearest is log\.segment_bytes"):
+    with pytest.raises(UnknownOption, match=r"did you mean log\.segment_bytes"):
         async with open_log(path, settings={"log.segment_byte": 1}):
             pass
     for key in ("client.listen", "peers", "tls.key", "node_id"):
@@ -158,7 +158,7 @@ async def test_whose_directory_it_is(open_log: Open, path: Path, tmp_path: Path)
         async with open_log(file):
             pass
     (path / "node-id").write_text("something else")
-    with pytest.raises(DirectoryRefused, match="not the identity of a node"):
+    with pytest.raises(DirectoryRefused, match="not a valid node identity file"):
         async with open_log(path):
             pass
 
