@@ -5,15 +5,15 @@ What it guarantees
 - Equal entries give equal results, equal views and, byte for byte, equal snapshots.
 - A command takes effect as a whole, or not at all; then its result says why.
 - No command of a client can stop it: it refuses commands that it cannot apply, with the same result on every
-  node. An entry of a newer build does stop it (UnknownEntry): going on would make the nodes differ.
+  node. An entry of a newer build does stop it (UnknownEntry): continuing would make the nodes differ.
 - Its memory is bounded: each part limits what it holds.
 
-That is why it reads no clock, draws nothing at random and does no I/O. The only time is the entry's, and the
+That is why it uses no clock, randomness or I/O. The only time is the entry's, and the
 position of a batch's body is computed from the sizes of earlier ones. It knows nothing of Raft or gRPC.
 
 How the parts fit
 -----------------
-    LogMachine ─┬─ Topics      names, ids, limits, how far partitions reach   create_topic, ...
+    LogMachine ─┬─ Topics      names, ids, limits, partitions' offsets        create_topic, ...
                 ├─ Producers   the sequence that each producer's next batch   open_producer
                 │              must have, and the results for repeats
                 ├─ Appends     gives batches their offsets; it changes        append
@@ -27,11 +27,11 @@ How the parts fit
     part.py       Part: its operations (check, apply), its bounds, save and load
     context.py    the entry that is being applied, as the parts see it
     result.py     the results of operations, and refusals
-    state_cut.py  the state as of one entry, whose bytes are made in another thread
-    state_interval.py  at which rolls it goes to the disk
+    state_cut.py  the state as of one entry, encoded in another thread
+    state_interval.py  at which segment rolls a snapshot is written
     producer/     producers and transactions; group/: consumer groups and queues
 
-Words: an *operation* is one change, a message in entry.proto; a *finding* is the result of an operation's
+Terms: an *operation* is one change, a message in entry.proto; a *finding* is the result of an operation's
 check, for its application; a *repeat* is a batch that its producer sent again, and gets its first result.
 
 The life of a command
@@ -40,12 +40,12 @@ The life of a command
 2. Each operation is checked, as if those before it in the command had been applied. Checks change nothing.
    The first refusal is the result of the whole command.
 3. Each operation is applied, and gives a result.
-4. The parts keep to their bounds: the least recently used producers go.
+4. The parts enforce their limits: the least recently used producers are evicted.
 
 To add a part
 -------------
 Add its operations and its state to entry.proto, write a subclass of Part, and name it in machine.PARTS. The
-Handler of an operation says whether it may stand beside others in a command. A part finds the parts that it
+Handler of an operation says whether it may share a command with others. A part finds the parts that it
 builds on by class (`parts[Topics]`); `forget_topic` tells it of deleted topics. Older builds do not know the
 operation: the comment at FEATURE_LEVEL explains the consequences.
 

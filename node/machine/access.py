@@ -1,9 +1,9 @@
-"""Access: what clients may do, beside the tables in the nodes' files. An entry in the log changes it.
+"""Replicated access control, which adds to the grants in the nodes' files.
 
-A *grant* gives clients rights: roles for some topics, groups and names of producers. A *named role* is a set
-of rights that grants refer to by its name. Nodes judge calls by them (node/security); this part keeps them.
+A *grant* gives clients roles for some topics, groups and producer names. A *named role* is a set of
+permissions that grants refer to by name. This part stores them; node/security authorizes calls with them.
 
-A *user* is a client with a password instead of a certificate. The log has only verifiers of the password.
+A *user* is a client with a password instead of a certificate. The log stores only password verifiers.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ MAX_NAME_BYTES: Final = 249
 
 
 class Access(Part):
-    """See the module. Grants and roles are replaced as a whole."""
+    """Stores grants, named roles and users. Grants and roles are replaced as a whole."""
 
     def __init__(self, _parts: Parts) -> None:
         self.grants: tuple[entry_pb2.Grant, ...] = ()  # ascending by id

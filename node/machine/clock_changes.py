@@ -1,4 +1,4 @@
-"""ClockChanges: where the log's time was set back, and where the cluster's clock stepped forward."""
+"""Rewinds of the log's time, and forward steps of the cluster's clock."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from quorumlog.node.machine.part import Part, Parts, Saved
 from quorumlog.proto import entry_pb2
 
 CLOCK_LEVEL: Final = 3  # the feature level that has both
-MAX_STEPS: Final = 16  # older ones are added up, which can only make a wait longer
+MAX_STEPS: Final = 16  # older steps are summed, which can only make a wait longer
 
 _Pairs = Sequence[tuple[int, int]]
 
 
 class ClockChanges(Part):
-    """See the module. Both are fields of an entry's header, not operations."""
+    """Records clock changes, which are fields of an entry's header and not operations."""
 
     def __init__(self, _parts: Parts) -> None:
         self.rewinds: list[tuple[int, int]] = []  # see storage/rewinds.py; always this list: storage reads it

@@ -29,7 +29,7 @@ _TRANSACTION: Final = Place.TRANSACTION
 
 
 class Commands:
-    """See the module."""
+    """Checks and applies the operations of one command atomically."""
 
     def __init__(self, parts: Parts) -> None:
         self._handlers = _handlers(parts)
@@ -41,7 +41,7 @@ class Commands:
         ]
 
     def why_unsupported(self, command: entry_pb2.Command) -> Refused | None:
-        """Return why the log cannot have the command at its feature level, or None. The level never falls."""
+        """Return why the log's feature level, which never falls, does not allow the command, or None."""
         level = self._level.level or self._level.newest
         needed = self.level_of(command)
         if needed <= level:
@@ -59,7 +59,7 @@ class Commands:
         return needed
 
     def perform(self, command: entry_pb2.Command, context: Context) -> CommandResult:
-        """Check the operations and apply them all, or return why none is."""
+        """Check and apply all operations, or apply none and return the refusal."""
         operations = command.operations
         if len(operations) == 1:  # nearly all commands: the same steps as below, but 30% less CPU time
             handler, operation, body = step = self._step(operations[0], context)
@@ -91,7 +91,7 @@ class Commands:
         return tuple(results)
 
     def _step(self, operation: entry_pb2.Operation, context: Context) -> _Step:
-        """Look up the handler. Every body takes its place here, whether the command is refused or not."""
+        """Look up the handler. Every body is assigned its position here, even if the command is refused."""
         name = operation.WhichOneof("operation")
         handler = self._handlers.get(name)
         if handler is None or handler.level > self._level.newest:
@@ -104,7 +104,7 @@ class Commands:
 
 
 def _check_places(steps: Sequence[_Step], context: Context) -> None:
-    """Raise UnknownEntry if these cannot be in one command: the proposer of this build makes none such."""
+    """Raise UnknownEntry if these operations cannot share a command; this build never proposes that."""
     places = [handler.place for handler, _, _ in steps]
     if Place.ALONE in places or places != sorted(places) or places.count(Place.TRANSACTION) > 1:
         names = ", ".join(type(operation).__name__ for _, operation, _ in steps[:10])

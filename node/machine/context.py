@@ -1,4 +1,4 @@
-"""Context: the entry that is being applied, as the parts see it."""
+"""The entry that is being applied, as the parts see it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ STAMP_BITS: Final = 12  # for the number of a command in its entry
 
 
 class Context:
-    """The entry's index, time and view, and the place for a part's reports.
+    """The entry's index, time and view, and the changes that parts report.
 
     There is no clock: `time_ms` is the only time, and it is the same on every node.
     """
@@ -26,11 +26,11 @@ class Context:
         first_body: int,
     ) -> None:
         self.raft_index = raft_index
-        # Of the command that is being applied. Stamps rise from command to command, and are never used again.
+        # The stamp of the command that is being applied. Stamps increase and are never reused.
         self.stamp = raft_index << STAMP_BITS
         self.time_ms = time_ms  # the cluster's clock when the entry was made; only a rewind lowers it
         self.view = view  # of the segment that holds the entry: appended batches get their rows here
-        # Partitions that grew, by how many bytes, or whose topic was deleted.
+        # Partitions that grew, with the bytes added, or whose topic was deleted.
         self.changed = changed
         # Positions in the segment's file: of the body of the operation that is being applied, and of the one
         # that follows all those seen so far. Only the machine sets them.

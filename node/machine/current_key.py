@@ -1,4 +1,4 @@
-"""CurrentKey: the id of the key that encrypts new records. The keys themselves are never in the log."""
+"""The id of the key that encrypts new records. The keys themselves are never in the log."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
 
 COUNTING_LEVEL: Final = 3
-MAX_KEYS: Final = 1_000  # whose counts are kept: a dozen bytes each in every state
+MAX_KEYS: Final = 1_000  # keys whose counts are kept: a dozen bytes each in every snapshot
 
 
 class CurrentKey(Part):
-    """See the module.
+    """Tracks the current key id and counts the encryptions of each key.
 
     - Without a UseKey, the first encrypted batch decides. From then on no leader can append a plain record.
     - After a UseKey, every appended batch has that key: see Appends. So a rewrite of all earlier entries
@@ -33,14 +33,14 @@ class CurrentKey(Part):
         self._topics = parts[Topics]
         self._level = parts[FeatureLevel]
         self.key_id: int | None = None  # 0: encryption was turned off; None: no entry has decided yet
-        self._counts: dict[int, int] = {}  # by key, the one that was chosen last at the end
+        self._counts: dict[int, int] = {}  # by key, most recently chosen last
         parts[Archives].on_written = self._count
 
     @property
     def encryptions(self) -> int:
-        """How many batches of the log and of archive files the key has encrypted, at most.
+        """Return an upper bound of the batches, in the log and in archive files, that the key encrypted.
 
-        A key from before COUNTING_LEVEL begins with one for each offset of the present topics.
+        A key from before COUNTING_LEVEL starts with one for each offset of the existing topics.
         """
         if not self.key_id:
             return 0
@@ -54,7 +54,7 @@ class CurrentKey(Part):
         return len(self._counts)
 
     def appended(self, key_id: int) -> None:
-        """A batch with this key was appended."""
+        """Record that a batch with this key was appended."""
         if self.key_id is None:
             self._choose(key_id)
         self._count(1)

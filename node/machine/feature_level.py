@@ -1,7 +1,7 @@
-"""FeatureLevel: what the log's entries may have, so that builds of different age keep one state.
+"""The feature level: which features entries may use, so that different builds compute the same state.
 
-A node that meets an entry of a level that it does not know stops: going on would give another state than the
-others have. So the level rises by an entry of its own, and only after every member knows it.
+A node stops at an entry of an unknown level, because continuing would make its state diverge. So the level
+is raised by a dedicated entry, and only after every member supports it.
 
     level 1   topics, appends, idempotent producers, retention of the whole log
     level 2   guards, transactions, producers with names
@@ -39,7 +39,7 @@ MERGE_LEVEL: Final = 4  # archive files and backups may hold merged batches
 
 
 class FeatureLevel(Part):
-    """See the module. The machine writes the level into snapshots itself: it is looked at first."""
+    """The log's feature level. The machine writes it into snapshots itself, because it is read first."""
 
     def __init__(self, _parts: Parts) -> None:
         self.level = 0  # 0: the log has no command yet; the first one decides
@@ -47,7 +47,7 @@ class FeatureLevel(Part):
         self.on_birth_id: Callable[[bytes], None] = lambda birth_id: None
 
     def begin(self, level: int) -> None:
-        """Take in the level of an entry with commands: the log's is that of the first."""
+        """Handle the level of an entry with commands. The first such entry sets the log's level."""
         if not self.level:
             self.level = level or 1
 
@@ -64,7 +64,7 @@ class FeatureLevel(Part):
         return partial(setattr, self, "level", snapshot.feature_level)
 
     def _check(self, setting: entry_pb2.SetFeatureLevel, _context: Context) -> Refused | None:
-        if setting.level >= self.level:  # a repeat is no fault
+        if setting.level >= self.level:  # a repeat is not an error
             return None
         problem = f"feature level: cannot be lowered from {self.level} to {setting.level}"
         return Refused(Reason.BAD_REQUEST, problem)

@@ -1,4 +1,4 @@
-"""Growth: topics get more partitions."""
+"""Adds partitions to topics."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quorumlog.proto.reason import Reason
 
 
 class Growth(Part):
-    """See the module. It changes the state of topics and groups."""
+    """Applies add_partitions to a topic and to the groups that read it."""
 
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]

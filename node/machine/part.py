@@ -1,4 +1,4 @@
-"""Part: one kind of replicated state, and the operations that change it."""
+"""The base class of the state machine's parts."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _no_result(_operation: object, _context: Context) -> None:
 
 
 class Place(IntEnum):
-    """Where an operation may stand: in one command, the places rise."""
+    """An operation's allowed position in a command. Places must ascend within a command."""
 
     ALONE = 0  # the only operation of its command
     GUARD = 1
@@ -43,10 +43,10 @@ class Place(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Handler(Generic[Operation, Finding]):
-    """How one operation is performed: every operation of a command is checked before the first is applied.
+    """How to check and apply one operation. A command's operations are all checked before any is applied.
 
-    `check` changes nothing but `Context.staged`. It returns why the operation is refused, or a finding that
-    `apply` gets: the object that the operation is about, say, or the first result if this is a repeat.
+    `check` changes only `Context.staged`. It returns a refusal, or a finding that is passed to `apply`, such
+    as the operation's target or the first result of a repeat.
 
     `first_result` finds repeats before anything is checked; see commands.py.
     """
@@ -55,7 +55,7 @@ class Handler(Generic[Operation, Finding]):
     apply: Callable[[Operation, Finding, Context], OperationResult]
     place: Place = Place.ALONE
     body_size: Callable[[Operation], int] = _no_body  # of the operation's body, after the entry's header
-    level: int = 1  # the feature level that brought the operation
+    level: int = 1  # the feature level that introduced the operation
     field_levels: Mapping[str, int] = field(default_factory=dict)  # of fields that came later, by dotted name
     first_result: Callable[[Operation, Context], OperationResult | Refused | None] = _no_result
 
@@ -72,13 +72,13 @@ def _is_given(value: object) -> bool:
 
 
 class Part:
-    """See the module. A part reads no clock, draws nothing at random and does no I/O.
+    """One kind of replicated state, and the operations that change it.
 
-    The methods here suit a part without state of its own.
+    A part uses no clock, randomness or I/O. The default methods suit a stateless part.
     """
 
     def __init__(self, parts: Parts) -> None:
-        """`parts`: to find the parts that this one builds on."""
+        """`parts` provides the parts that this one depends on."""
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         """Return the operations that this part performs, by their field names in entry.proto."""
@@ -91,13 +91,13 @@ class Part:
         """A topic's settings have changed."""
 
     def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
-        """The starts of partitions of these topics have moved: let go of what is below them."""
+        """Drop what lies below the new start offsets of these topics' partitions."""
 
     def rewind_time(self, context: Context) -> None:
         """The log's time was set back to `context.time_ms`: lower later times that decide an expiry."""
 
     def end_command(self) -> None:
-        """A command was applied: keep to the bounds. Within a command, checked state must stay."""
+        """Enforce the limits after a command. Within a command, checked state must not be evicted."""
 
     def save(self) -> Saved:
         """Freeze the state as it is now. This runs on the event loop: copy little, encode nothing."""
@@ -111,7 +111,7 @@ class Part:
 class Parts:
     """The parts of one machine, by class.
 
-    - Each is made when the machine or another part first asks for it, so two cannot build on each other.
+    - Each is created on first request, so dependencies cannot be circular.
     """
 
     def __init__(self, kinds: Iterable[type[Part]]) -> None:
@@ -127,7 +127,7 @@ class Parts:
         return cast(P, part)
 
     def __iter__(self) -> Iterator[Part]:
-        """Yield all parts, each after those that it builds on."""
+        """Yield all parts, each after its dependencies."""
         return iter(self._by_kind.values())
 
 

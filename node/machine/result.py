@@ -14,7 +14,7 @@ from quorumlog.proto.reason import Reason
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """Nothing was changed, and this is why. A result like any other: equal on every replica."""
+    """The reason why a command changed nothing. Like any result, it is equal on every replica."""
 
     reason: Reason
     message: str
@@ -46,7 +46,7 @@ NO_OFFSET: Final = -1
 
 
 class Appended(NamedTuple):
-    """A batch has its place. A duplicate carries the first append's result.
+    """A batch was appended. A duplicate carries the first append's result.
 
     A tuple, since one is made for each batch: a frozen dataclass takes three times as long.
     """
@@ -66,7 +66,7 @@ class TopicCreated:
 
 @dataclass(frozen=True, slots=True)
 class TopicDeleted:
-    """Nothing of the topic can be read any more."""
+    """The topic was deleted and can no longer be read."""
 
     topic_id: int
 
@@ -94,7 +94,7 @@ class TopicArchived:
 
 @dataclass(frozen=True, slots=True)
 class RecordsRedacted:
-    """No one can read some records of the topic any more; or their bytes are gone."""
+    """Some records of the topic can no longer be read, or their bytes were erased."""
 
     topic_id: int
 
@@ -116,7 +116,7 @@ class ProducerOpened:
 
 @dataclass(frozen=True, slots=True)
 class ProducersForgotten:
-    """Whatever these producers still send is refused."""
+    """Further requests from these producers are refused."""
 
     producer_ids: tuple[int, ...]
 
@@ -151,14 +151,14 @@ class GroupConfigured:
 
 @dataclass(frozen=True, slots=True)
 class GroupDeleted:
-    """The group and its offsets are gone."""
+    """The group and its offsets were deleted."""
 
     group_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class MemberJoined:
-    """The process is a member; the leader gives it partitions later."""
+    """The process is a member; the leader assigns it partitions later."""
 
     member_id: int
     epoch: int
@@ -166,33 +166,33 @@ class MemberJoined:
 
 @dataclass(frozen=True, slots=True)
 class MembersLeft:
-    """Their partitions are free, or have gone to those that waited for them."""
+    """The members left. Their partitions are free, or have passed to their pending owners."""
 
     member_ids: tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionsAssigned:
-    """Free partitions have their owners; of others, the owner is asked."""
+    """Free partitions were assigned; the owners of the others are asked to release them."""
 
     epoch: int
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionsTaken:
-    """The owners have lost them."""
+    """The partitions were revoked from their owners."""
 
     epoch: int
 
 
 @dataclass(frozen=True, slots=True)
 class OffsetsCommitted:
-    """The group goes on at these offsets."""
+    """The group resumes at these offsets."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupSought:
-    """The group goes on at these offsets; owners have their partitions under this grant."""
+    """The group resumes at these offsets; owners hold their partitions under this new assignment."""
 
     granted_at: int
 
@@ -206,7 +206,7 @@ class RecordsSettled:
 
 @dataclass(frozen=True, slots=True)
 class LevelSet:
-    """Later entries may have what this feature level knows."""
+    """Later entries may use the features of this level."""
 
     level: int
 
@@ -220,7 +220,7 @@ class PolicySet:
 
 @dataclass(frozen=True, slots=True)
 class AccessChanged:
-    """Clients have other rights from now on. `grant_id`: that was added or removed; 0: a role has changed."""
+    """Permissions changed. `grant_id` is the grant that was added or removed; 0 if a role changed."""
 
     grant_id: int
 
@@ -234,14 +234,14 @@ class KeyChosen:
 
 @dataclass(frozen=True, slots=True)
 class LogLimitSet:
-    """The whole log has another limit from now on, an entry_pb2.LogLimit."""
+    """A limit of the whole log, an entry_pb2.LogLimit, has changed."""
 
     limit: int
 
 
 @dataclass(frozen=True, slots=True)
 class QuotaSet:
-    """These clients have other limits from now on."""
+    """The quota of these clients has changed."""
 
     clients: str
 

@@ -1,4 +1,4 @@
-"""Retention: from which record on each partition is kept, and from which segment on the log is."""
+"""Retention: the first retained record of each partition, and the first retained segment of the log."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from quorumlog.proto.reason import Reason
 
 
 class Retention(Part):
-    """See the module.
+    """Advances the start of the log and the start offsets of partitions.
 
-    - The log start rises, and it is the base of a finished segment's successor.
-    - The operation carries the offsets at which partitions start from then on, so applying it needs no file.
+    - The log start only increases, and is the base of a sealed segment's successor.
+    - The operation carries the partitions' new start offsets, so applying it reads no file.
     """
 
     def __init__(self, parts: Parts) -> None:

@@ -1,4 +1,4 @@
-"""Settings: values that hold for the whole cluster. An entry in the log sets them."""
+"""Cluster-wide settings, which log entries change."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MAX_CLIENTS_BYTES: Final = 249
 
 
 class Quota(NamedTuple):
-    """What each client of a name may do; 0: no limit."""
+    """The limits of each client that matches a name; 0: no limit."""
 
     clients: str  # a pattern
     produce_bytes_per_s: int = 0
@@ -30,12 +30,12 @@ class Quota(NamedTuple):
 
     @classmethod
     def of(cls, setting: entry_pb2.SetQuota) -> Quota:
-        """Return what an entry or a snapshot says."""
+        """Return the quota that an entry or a snapshot describes."""
         return cls(*(getattr(setting, name) for name in cls._fields))
 
 
 class Settings(Part):
-    """See the module."""
+    """Stores the sync policy, the quotas and the limits of the whole log."""
 
     def __init__(self, parts: Parts) -> None:
         self._level = parts[FeatureLevel]

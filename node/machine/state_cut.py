@@ -1,8 +1,8 @@
-"""State cut: the state as of one entry, frozen on the event loop; its bytes are made in another thread.
+"""Snapshot capture: the state as of one entry, frozen on the event loop and encoded in another thread.
 
-With 20,000 partitions and 30,000 streams of producers the bytes take half a second: too long for the loop, on
-which heartbeats are answered. So a cut shares with the machine the objects that never change (a stream,
-a producer's bytes), and copies the others.
+With 20,000 partitions and 30,000 producer streams, encoding takes half a second, which is too long for the
+loop that handles heartbeats. A capture therefore shares immutable objects with the machine (a stream, a
+producer's bytes), and copies the rest.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ class _Frozen(NamedTuple):
 
 
 class StateCut:
-    """See the module.
+    """A frozen state that any thread can encode.
 
     - The bytes are the same on every node, whatever the machine has applied meanwhile.
     """
 
     def __init__(self, head: entry_pb2.StateSnapshot, parts: Sequence[Saved]) -> None:
         """`head`: the snapshot without the parts' fields."""
-        # Replaced by the bytes when they are made, in one step: two threads may ask at the same time.
+        # Replaced by the encoded bytes in one step, because two threads may encode at the same time.
         self._content: _Frozen | bytes = _Frozen(head, parts)
 
     @property
     def is_encoded(self) -> bool:
-        """Are the bytes made?"""
+        """Whether the snapshot has been encoded."""
         return isinstance(self._content, bytes)
 
     def to_bytes(self) -> bytes:

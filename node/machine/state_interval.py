@@ -1,12 +1,11 @@
-"""StateInterval: at which rolls the state is written.
+"""Decides at which segment rolls a snapshot is written.
 
-A state of 100 MB for each segment of 64 MiB would more than double what the disk has to take. So the log
-grows by four times the size of a state before the next one is made. A start replays as much at most, and one
-segment.
+A 100 MB snapshot for each 64 MiB segment would more than double the disk writes. So the log grows by four
+times the snapshot's size before the next one is taken. A restart replays at most that much, plus one segment.
 
-All replicas decide the same. Entries and states have the same sizes everywhere, and a state says how large
-the one before it was, so that a replica that begins with it goes on as the others do. It is that size which
-counts: the newest state may still be in the making.
+All replicas decide alike. Entries and snapshots have the same sizes everywhere, and each snapshot records the
+size of its predecessor, so a replica that starts from it continues like the others. The predecessor's size is
+the one that counts, because the newest snapshot may not be encoded yet.
 """
 
 from __future__ import annotations
@@ -15,26 +14,26 @@ from typing import Final
 
 from quorumlog.node.machine.state_cut import StateCut
 
-LOG_PER_STATE: Final = 4  # bytes of entries for each byte of state
-SEGMENTS_MAX: Final = 16  # without a state: retention drops them together
+LOG_PER_STATE: Final = 4  # bytes of entries for each byte of snapshot
+SEGMENTS_MAX: Final = 16  # without a snapshot: retention drops them together
 
 
 class StateInterval:
-    """See the module."""
+    """Tracks the log's growth since the last snapshot."""
 
     def __init__(self) -> None:
-        self._previous_bytes = 0  # size of the state before the newest
+        self._previous_bytes = 0  # size of the snapshot before the newest
         self._newest: StateCut | int = 0  # or only its size, once that is known
-        self._log_bytes = 0  # since the newest state
+        self._log_bytes = 0  # since the newest snapshot
         self._segments = 0
 
     def start(self, previous_bytes: int, newest_bytes: int) -> None:
-        """Begin with a state of that size, and the size that it gives for the one before it."""
+        """Start from a snapshot of that size, and the size that it records for its predecessor."""
         self._previous_bytes, self._newest = previous_bytes, newest_bytes
         self._log_bytes = self._segments = 0
 
     def is_due(self, segment_bytes: int) -> bool:
-        """A segment has ended: is it time for a state?"""
+        """Return whether a snapshot is due, now that a segment has ended."""
         self._log_bytes += segment_bytes
         self._segments += 1
         is_enough = self._log_bytes >= LOG_PER_STATE * self._previous_bytes
@@ -42,15 +41,15 @@ class StateInterval:
 
     @property
     def newest_bytes(self) -> int:
-        """Size of the newest state."""
+        """The size of the newest snapshot."""
         return self._newest if isinstance(self._newest, int) else len(self._newest.to_bytes())
 
     def made(self, cut: StateCut) -> None:
-        """This is the newest state."""
+        """Record the newest snapshot."""
         self.start(self.newest_bytes, 0)
         self._newest = cut
 
     def sealed(self) -> None:
-        """A segment's files are written: let go of the newest state if it is in them."""
+        """Release the newest snapshot if it is among the segment's files that were just written."""
         if isinstance(self._newest, StateCut) and self._newest.is_encoded:
             self._newest = self.newest_bytes

@@ -37,7 +37,7 @@ _KAFKA_FIELDS: Final = dict.fromkeys(("settings.kafka_batch_bytes", "settings.ka
 
 
 def check_name(name: str) -> Refused | None:
-    """Return why `name` cannot be a topic's name, or None. The answer shows the name only if it is short."""
+    """Return why `name` is not a valid topic name, or None. The message quotes only a short name."""
     if _NAME.fullmatch(name) and name not in (".", ".."):
         return None
     shown = repr(name) if len(name) <= 64 else f"{len(name)} characters"
@@ -46,7 +46,7 @@ def check_name(name: str) -> Refused | None:
 
 
 def has_controls(text: str) -> bool:
-    """Say whether a text has control characters. str.isprintable() would depend on the version of Python."""
+    """Return whether a text has control characters. str.isprintable() varies with the Python version."""
     return _CONTROLS.search(text) is not None
 
 
@@ -60,25 +60,25 @@ class TopicSettings(NamedTuple):
     retention_bytes: int = 0  # of the newest records, as they are stored
     retention_records: int = 0  # the newest ones
     cleanup: int = entry_pb2.CLEANUP_DELETE
-    min_compaction_lag_ms: int = 0  # younger records all stay
+    min_compaction_lag_ms: int = 0  # younger records are all retained
     max_compaction_lag_ms: int = 7 * DAY_MS  # older ones are compacted, however few they are; 0: no limit
-    delete_retention_ms: int = DAY_MS  # so long a tombstone stays once it is all that is left of its key
-    max_record_bytes: int = 0  # 0: as much as the nodes take
+    delete_retention_ms: int = DAY_MS  # how long a tombstone is retained as its key's only record
+    max_record_bytes: int = 0  # 0: the nodes' limit applies
     key_guards: bool = False  # appends carry the hashes of their keys
     kafka_batch_bytes: int = 0  # see entry.proto
     kafka_configs: str = ""
 
     @property
     def is_compacted(self) -> bool:
-        """Does of each key only the newest record stay?"""
+        """Whether only the newest record of each key is retained."""
         return self.cleanup == entry_pb2.CLEANUP_COMPACT
 
     def changed(self, change: entry_pb2.TopicSettings) -> TopicSettings:
-        """Return them with what is set in `change`."""
+        """Return these settings, overridden by the fields set in `change`."""
         return self._replace(**{field.name: value for field, value in change.ListFields()})
 
     def to_state(self) -> entry_pb2.TopicSettings | None:
-        """Return their form in a snapshot: those that are not as usual; None: all are."""
+        """Return the non-default settings in their snapshot form, or None if there are none."""
         usual = UNLIMITED._asdict()
         special = {name: value for name, value in self._asdict().items() if value != usual[name]}
         return entry_pb2.TopicSettings(**special) if special else None
@@ -89,7 +89,7 @@ UNLIMITED: Final = TopicSettings()
 
 @dataclass(slots=True)
 class Partition:
-    """How far one partition reaches."""
+    """The offset range of one partition."""
 
     start_offset: int
     next_offset: int
@@ -104,9 +104,9 @@ class Topic:
     created_ms: int
     partitions: list[Partition]
     settings: TopicSettings = UNLIMITED
-    thinned_at: int = 0  # raft index of the last entry that took out single records, or brought some back
+    thinned_at: int = 0  # raft index of the last entry that removed or restored individual records
     compacted_at: int = 0  # of the last compaction, from level 3 on: a backup may overlap a redaction
-    restores: tuple[entry_pb2.RestoredEnds, ...] = ()  # only a restore writes them, into the first state
+    restores: tuple[entry_pb2.RestoredEnds, ...] = ()  # only a restore writes them, into the first snapshot
     written_at: int = 0  # of the last entry with a batch for it, even a refused one; from level 4 on
 
 
@@ -142,7 +142,7 @@ class FrozenTopic(NamedTuple):
 
 
 def unknown_id(topic_id: int) -> Refused:
-    """Return the refusal for an id that no topic has."""
+    """Return the refusal for an unknown topic id."""
     return Refused(Reason.UNKNOWN_TOPIC, f"topic id {topic_id} does not exist; it may have been deleted")
 
 
@@ -185,7 +185,7 @@ class Topics(Part):
 
     @property
     def version(self) -> tuple[int, int, int]:
-        """Differs whenever topics came or went, or got partitions."""
+        """Changes whenever a topic is created, deleted or given more partitions."""
         return len(self._by_id), self.newest_id, self._partition_count
 
     def keys(self) -> Iterator[PartitionKey]:
@@ -195,7 +195,7 @@ class Topics(Part):
                 yield topic.topic_id, number
 
     def with_id(self, topic_id: int) -> Topic | None:
-        """Return the topic, or None if it never was or has been deleted."""
+        """Return the topic, or None if it never existed or was deleted."""
         return self._by_id.get(topic_id)
 
     def named(self, name: str) -> Topic | None:
@@ -236,18 +236,18 @@ class Topics(Part):
         return self._partition_count
 
     def why_full(self, partitions: int) -> Refused | None:
-        """Return why the cluster cannot hold so many partitions more, or None."""
+        """Return why the cluster cannot hold that many more partitions, or None."""
         if self._partition_count + partitions <= MAX_PARTITIONS:
             return None
         problem = f"partitions: the cluster has {self._partition_count} of at most {MAX_PARTITIONS}"
         return table_full("partitions", f"{problem}; cannot add {partitions} more")
 
     def create(self, topic_id: int, name: str, partitions: int, created_ms: int) -> Topic:
-        """Add a topic that `check_creation` has no objection to."""
+        """Add a topic that has passed `check_creation`."""
         return self._add(Topic(topic_id, name, created_ms, [Partition(0, 0) for _ in range(partitions)]))
 
     def add_partitions(self, topic: Topic, count: int) -> None:
-        """Give a topic so many empty partitions more."""
+        """Add that many empty partitions to a topic."""
         topic.partitions += [Partition(0, 0) for _ in range(count)]
         self._partition_count += count
 
@@ -288,7 +288,7 @@ class Topics(Part):
         return partial(_write, frozen)
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part. A topic that stays is the same object: readers that wait at its end hold it."""
+        """See Part. A surviving topic keeps its object, because waiting readers refer to it."""
         return partial(self._adopt, snapshot.topics)
 
     def _check_creation(self, creation: entry_pb2.CreateTopic, context: Context) -> Refused | None:
@@ -341,7 +341,7 @@ class Topics(Part):
             self._add(topic)
 
     def thinned(self, topic_id: int, context: Context) -> None:
-        """Single records of a topic were taken out, or some are back."""
+        """Record that individual records of a topic were removed or restored."""
         self._by_id[topic_id].thinned_at = context.raft_index
 
     def move_starts(self, starts: Iterable[entry_pb2.TopicStart]) -> None:

@@ -1,4 +1,4 @@
-"""Archives: which archive files hold the older records of topics."""
+"""The archive files that hold the older records of topics."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic, CompactionProgress
 
-MAX_FILES: Final = 65_536  # of all topics: 20 bytes each in every state
+MAX_FILES: Final = 65_536  # across all topics: 20 bytes each in every snapshot
 _LEVEL_3: Final = dict.fromkeys(
     ("keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written"), 3
 )
@@ -24,9 +24,11 @@ _FIELD_LEVELS: Final = _LEVEL_3 | {"progress": CLEANER_LEVEL}
 
 
 class Archives(Part):
-    """See the module. The leader decides what is archived; a majority of nodes has the files by then.
+    """Tracks each topic's archive files.
 
-    - What a topic's files hold grows: their end never goes back.
+    The leader decides what is archived, and proposes it once a majority of nodes has the files.
+
+    - The end of a topic's archive never moves back.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -49,23 +51,23 @@ class Archives(Part):
 
     @property
     def changed_at(self) -> int:
-        """The newest entry that has changed which files a topic has; 0: none has."""
+        """Return the index of the last entry that changed a topic's file list, or 0."""
         return max((topic.raft_index for topic in self.topics.values()), default=0)
 
     def settle(self, topic_id: int) -> None:
-        """The topic's last compaction cannot be undone any more."""
+        """Make the topic's last compaction final: it can no longer be undone."""
         present = self.topics.get(topic_id)
         if present is not None:
             self.topics[topic_id] = present._replace(before=None)
 
     def may_archive(self, topic_id: int, replaces: int) -> bool:
-        """Can a topic get archive files in place of those that entry `replaces` names?"""
+        """Return whether a topic may get archive files in place of those that entry `replaces` names."""
         present = self.topics.get(topic_id)
         is_there = self._topics.with_id(topic_id) is not None
         return is_there and (present is None or present.raft_index <= replaces)
 
     def log_starts_at(self, base: int) -> None:
-        """The segments before this one go: what they are needed for cannot be undone any more."""
+        """End the undos that need segments before this one, which are being deleted."""
         for topic_id, topic in self.topics.items():
             if topic.before is not None and topic.before.next_base < base:
                 self.topics[topic_id] = topic._replace(before=None)
@@ -74,7 +76,7 @@ class Archives(Part):
         self._file_count -= len(self.topics.pop(topic_id, NOT_ARCHIVED).files)
 
     def reconfigure_topic(self, topic_id: int, context: Context) -> None:
-        """See Part. The change may be a mistake, so an undo that is under way gets its whole time again."""
+        """Restart the period of a pending undo, because the change may be a mistake."""
         present = self.topics.get(topic_id)
         if present is not None and present.before is not None and self._level.level >= 3:
             self.topics[topic_id] = present._replace(
@@ -210,7 +212,7 @@ def _with_tombstones(
     change: entry_pb2.ArchiveTopic,
     context: Context,
 ) -> ArchivedTopic:
-    """Note since when tombstones stand alone, and which of them are gone."""
+    """Record since when tombstones are the only records of their keys, and which were removed."""
     last = present or NOT_ARCHIVED
     if change.progress.pending or (last.alone_before and not change.tombstones_before):
         archived = archived._replace(
@@ -224,7 +226,7 @@ def _with_tombstones(
             alone_since=context.raft_index,
             alone_since_ms=context.time_ms,
         )
-    if last.alone_before and not change.tombstones_before:  # they stay for a while yet
+    if last.alone_before and not change.tombstones_before:  # they are retained for a while
         return archived
     if present is None or not any(change.deletes_gone):
         return archived

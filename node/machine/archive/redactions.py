@@ -1,13 +1,13 @@
-"""Redactions: single records that no one may read any more, and topics whose bytes have to go.
+"""Redactions: records that must no longer be read, and topics whose bytes must be erased.
 
-A redacted record is hidden from the entry on that says so. Its bytes go when the log begins behind that
-entry, and the topic's archive files were made without it. Then the leader says that it is done, and nothing
-is left of it here.
+A redacted record is hidden from its redaction entry on. Its bytes are erased once the log starts after that
+entry and the topic's archive files have been rewritten without it. The leader then marks the redaction as
+done, which removes it from this state.
 
-From feature level 3 on, redactions that arrive meanwhile do not delay the first ones: those become the
-`earlier` round, which is done on its own.
+From feature level 3 on, new redactions do not delay pending ones: those become the `earlier` round, which
+finishes on its own.
 
-A change of the encryption key uses the same steps to rewrite topics, with no record hidden.
+Key rotation uses the same steps to rewrite topics, without hiding any record.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 
-MAX_OFFSETS: Final = 100_000  # that are hidden at one time: 8 bytes each in every state
+MAX_OFFSETS: Final = 100_000  # hidden at one time: 8 bytes each in every snapshot
 
 
 class Hidden(NamedTuple):
@@ -39,12 +39,12 @@ class Hidden(NamedTuple):
 
     @property
     def oldest(self) -> Hidden:
-        """The round that is done first."""
+        """The round that finishes first."""
         return self.earlier or self
 
     @property
     def key_index(self) -> int:
-        """Files from before this entry may have an older key; 0: no rewrite was asked for."""
+        """Files from before this entry may have an older key; 0 if no rewrite was requested."""
         return next((each.raft_index for each in (self.oldest, self) if each.changes_key), 0)
 
 
@@ -52,12 +52,12 @@ _NOTHING: Final = Hidden(0, {})
 
 
 class Redactions(Part):
-    """See the module.
+    """Tracks redactions and topic deletions until their bytes are erased.
 
-    - `topics`: those that have redacted records whose bytes may still be there; from level 3 on, also
-      after the topic was deleted.
+    - `topics`: the topics with redacted records that may still be on disk; from level 3 on, also deleted
+      ones.
     - `deleted_before`: entries up to this one may hold bytes of deleted topics, the first of which was
-      deleted at `deleted_ms`; 0: there are none.
+      deleted at `deleted_ms`; 0 if there are none.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -83,12 +83,12 @@ class Redactions(Part):
         return () if topic is None else topic.offsets.get(partition, ())
 
     def last_index(self, topic_id: int) -> int:
-        """Return the entry of a topic's last redaction, whether or not that is done; 0: there was none."""
+        """Return the index of a topic's last redaction, finished or not; 0 if there was none."""
         through = self._archives.topics.get(topic_id, NOT_ARCHIVED).redacted_through
         return max(through, self.topics.get(topic_id, _NOTHING).raft_index)
 
     def is_done(self, topic_id: int, index: int) -> bool:
-        """Are the bytes gone that entries up to `index` have redacted in a topic?"""
+        """Return whether the records that entries up to `index` redacted in a topic are erased."""
         archived = self._archives.topics.get(topic_id)
         if archived is None:
             return self._log_start > index
@@ -97,20 +97,20 @@ class Redactions(Part):
         return self._log_start > index and archived.redacted_through >= index and is_undo_clean
 
     def rewrite_all(self, context: Context) -> None:
-        """Let the cleaner write all records so far again, and remove their present bytes."""
+        """Make the cleaner rewrite all existing records and erase their current bytes."""
         for topic in self._topics:
             hidden = self._next_round(topic.topic_id, context)
             earlier = hidden.earlier and hidden.earlier._replace(changes_key=False)
             self.topics[topic.topic_id] = hidden._replace(changes_key=True, earlier=earlier)
 
     def log_starts_at(self, base: int) -> None:
-        """The segments before this one go."""
+        """Record that the segments before this one are deleted."""
         self._log_start = base
         if self.deleted_before < base:
             self.deleted_before = self.deleted_ms = 0
 
     def needs_state_after(self, base: int) -> bool:
-        """May a purge have to start the log after this segment?"""
+        """Return whether a purge may have to start the log after this segment."""
         oldest = 1 if self._level.level >= CLEANER_LEVEL else base
         return bool(self.topics) or self.deleted_before >= oldest
 
@@ -198,11 +198,11 @@ class Redactions(Part):
         offsets = tuple(sorted({*hidden.offsets.get(change.partition, ()), *change.offsets}))
         self.topics[topic.topic_id] = hidden._replace(offsets={**hidden.offsets, change.partition: offsets})
         self._topics.thinned(topic.topic_id, context)
-        self._archives.settle(topic.topic_id)  # what a compaction has taken out has the same keys
+        self._archives.settle(topic.topic_id)  # records removed by a compaction have the same keys
         return RecordsRedacted(topic.topic_id)
 
     def _finish(self, topic_id: int, through: int) -> Hidden:
-        """Forget the round that is done, and return it."""
+        """Remove and return the finished round."""
         hidden = self.topics.pop(topic_id)
         done = hidden.earlier
         if done is None or through in (0, hidden.raft_index):

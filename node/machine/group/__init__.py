@@ -1,4 +1,4 @@
-"""Consumer groups: who reads which partition, and how far each is done.
+"""Consumer groups: partition assignments and committed offsets.
 
     groups.py       Groups: all of them by id and name; create, configure, delete
     memberships.py  Memberships: join_group, leave_group
@@ -10,15 +10,15 @@
     group.py        Group: members, partitions and events of one group
     topic_change.py TopicChange: the deletion or growth of a topic, which idle groups defer
     member.py       Member
-    ownership.py    Ownership: owner, grant and offset of each partition of a topic
+    ownership.py    Ownership: owner, assignment and offset of each partition of a topic
     settled.py      Settled: what is done above a queue's offset, and what has failed
 
-Nothing here decides who gets what, or that time is up: the coordinator does (node/service/group), and
+Nothing here decides assignments or timeouts: the coordinator does (node/service/group), and
 proposes the outcome together with what it saw. The machine refuses it if that has changed since.
 
-A partition's *grant* is the stamp of the entry that gave it to its owner. A commit names the grant, so one
-that comes late, from a member that has lost the partition, is refused.
+An assignment is identified by its *grant*, the stamp of the entry that made it. A commit names the grant, so
+a late commit from a member that has lost the partition is refused.
 
-In a *queue* the members share each partition record by record. What they have in hand is known to the leader
-alone; the log has the outcomes.
+In a *queue* the members share each partition record by record. Only the leader tracks the jobs in flight;
+the log has the outcomes.
 """

@@ -1,4 +1,4 @@
-"""Assignments: which member has which partition, as the leader has decided."""
+"""The assignment of partitions to group members, as decided by the leader."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from quorumlog.proto.reason import Reason
 
 
 class Assignments(Part):
-    """See the module.
+    """Applies partition assignments and revocations.
 
-    - A partition has one owner. One that is to move stays with its owner until the owner gives it back, or
-      the leader takes it.
-    - Where a partition begins is settled in the entry that gives it out first: no record that comes later can
-      be missed.
+    - A partition has one owner. During a rebalance the owner keeps it until it releases it or the leader
+      revokes it.
+    - A partition's start offset is fixed by the entry that first assigns it, so no later record can be
+      missed.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -127,7 +127,7 @@ class Assignments(Part):
 
 
 def _move(ownership: Ownership, partition: int, member_id: int, stamp: int) -> None:
-    """Give a free partition out; mark one that another member has."""
+    """Assign a free partition, or mark one that another member owns as pending."""
     owner = ownership.owners[partition]
     if not owner:
         ownership.grant(partition, member_id, stamp)
@@ -138,9 +138,9 @@ def _move(ownership: Ownership, partition: int, member_id: int, stamp: int) -> N
 
 
 def _first_offset(group: Group, topic: Topic, partition: int, found: int) -> int:
-    """Return where a group begins; `found`: the leader's offset for a start by time."""
+    """Return a group's start offset. `found` is the leader's offset for a start by time."""
     bounds = topic.partitions[partition]
-    if topic.topic_id > group.group_id >> 12:  # a topic that came later is read from its first record
+    if topic.topic_id > group.group_id >> 12:  # a topic created later is read from its first record
         return bounds.start_offset
     start = group.settings.WhichOneof("start")
     if start == "latest" and group.settings.latest:

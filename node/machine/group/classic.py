@@ -1,4 +1,4 @@
-"""Generations: the replicated outcome of each rebalance of Kafka consumers."""
+"""The replicated outcome of each rebalance of Kafka consumers."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from quorumlog.proto.reason import Reason
 
 
 class Generations(Part):
-    """See the module. The leader bounds the members, since it holds them in memory first.
+    """Applies sync_group. The leader limits the members, since it holds them in memory first.
 
-    - The generation never falls. The same one comes again when a static member is replaced.
+    - The generation never decreases. It repeats when a static member is replaced.
     - Metadata and assignments are opaque here. Owners are only displayed: commits name the generation.
     """
 
@@ -85,5 +85,5 @@ class Generations(Part):
 
 
 def is_open_to_kafka(group: Group) -> bool:
-    """Say whether Kafka consumers may use a group. One without members keeps its offsets for either kind."""
+    """Return whether Kafka consumers may use a group. An empty one keeps its offsets for either kind."""
     return group.is_classic or (group.kind == entry_pb2.GROUP_ORDERED and not group.members)

@@ -33,7 +33,7 @@ class Event(NamedTuple):
 
 
 class FrozenGroup:
-    """A group as of one entry; its bytes are made once, in whatever thread asks first."""
+    """A group as of one entry. It is encoded once, by the first thread that needs it."""
 
     __slots__ = ("_content",)
 
@@ -42,7 +42,7 @@ class FrozenGroup:
         self._content: tuple[entry_pb2.GroupState, dict[int, Ownership]] | bytes = head, topics
 
     def fragment(self) -> bytes:
-        """Return a serialized StateSnapshot of this group alone: joined, several are one snapshot."""
+        """Return a serialized StateSnapshot of this group alone. Fragments concatenate into one snapshot."""
         content = self._content
         if not isinstance(content, bytes):
             head, topics = content
@@ -77,7 +77,7 @@ class PatchedGroup(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Group:
-    """One consumer group. Only the state machine changes it, and says so with `change`.
+    """One consumer group. Only the state machine modifies it, and reports that with `change`.
 
     - Every owner, and every member that waits for a partition, is a member.
     - Only an idle group has deferred changes. Looking it up or reading `topics` applies them, so no
@@ -139,7 +139,7 @@ class Group:
         self.regroup(change)
 
     def with_uuid(self, uuid: bytes) -> Member | None:
-        """Return the member that has joined with this number."""
+        """Return the member that joined with this uuid."""
         return next((member for member in self.members.values() if member.uuid == uuid), None)
 
     def instance(self, instance_id: str) -> Member | None:
@@ -149,7 +149,7 @@ class Group:
         return next((each for each in self.members.values() if each.instance_id == instance_id), None)
 
     def owned_by(self, member_id: int) -> Iterator[tuple[int, int]]:
-        """Yield topic id and number of the partitions that a member has."""
+        """Yield the topic id and number of each partition that a member owns."""
         for topic_id, ownership in self.topics.items():
             for partition in ownership.owned_by(member_id):
                 yield topic_id, partition
@@ -184,7 +184,7 @@ class Group:
         return lags
 
     def regroup(self, context: Context | TopicChange) -> None:
-        """Take note of a change of members, subscriptions or assignment."""
+        """Record a change of members, subscriptions or assignment."""
         self.epoch = context.stamp
         self.generation += 1
 
@@ -197,7 +197,7 @@ class Group:
         self.history = (*self.history[1 - MAX_EVENTS :], tuple(event))
 
     def remove(self, member_ids: Collection[int], context: Context) -> None:
-        """End memberships: their partitions go to the members that wait for them, or to no one."""
+        """Remove members. Their partitions pass to the pending owners, or become unassigned."""
         for ownership in self.topics.values():
             for partition, waiting in enumerate(ownership.pending):
                 if waiting in member_ids:  # the owner keeps it until the next assignment
@@ -211,7 +211,7 @@ class Group:
             self.emptied_ms = context.time_ms
 
     def freeze(self) -> FrozenGroup:
-        """Return it as it is now."""
+        """Return an immutable copy of the current state."""
         self.catch_up()
         if not isinstance(self.frozen, FrozenGroup):
             head = entry_pb2.GroupState(

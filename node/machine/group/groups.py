@@ -1,4 +1,4 @@
-"""Groups: all consumer groups of the state machine, by id and by name."""
+"""All consumer groups of the state machine."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ LEVEL_3_PARTITIONS: Final = 131_072
 IDLE_EVENTS: Final = 4  # the history of an idle group in a large table, which bounds the snapshot
 MAX_NAME_BYTES: Final = 249
 MAX_PARTITIONS: Final = 1_000_000  # of all groups together: 40 MB
-MAX_ALL_METADATA: Final = 4 << 20  # characters that commits say beside their offsets
+MAX_ALL_METADATA: Final = 4 << 20  # characters of commit metadata
 MAX_SETTINGS_BYTES: Final = 16 * 1024  # of a group
 MAX_ALL_SETTINGS: Final = LEVEL_3_GROUPS * MAX_SETTINGS_BYTES
 FAIR_METADATA_BYTES: Final = MAX_ALL_METADATA // LEVEL_3_PARTITIONS
@@ -36,10 +36,10 @@ ASSIGNORS: Final = ("", "sticky", "range")
 
 @checked
 class Groups(Part):
-    """See the module.
+    """Stores the groups by id and by name, and creates, configures and deletes them.
 
-    - Both tables hold the same groups, and their members own and await every partition that is not free.
-    - The partitions of a group are those of topics that exist.
+    - Both tables hold the same groups. Every owner and pending owner of a partition is a member.
+    - A group's partitions belong to existing topics.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -53,7 +53,7 @@ class Groups(Part):
         self._unencoded: dict[int, Group] = {}  # idle groups that changed since encode_idle()
         self._totals = Totals()
         self._changed: dict[int, bool] = {}  # since take_changed()
-        # What queues have settled, in order, while anyone listens: a leader's dispatchers.
+        # What queues have settled, in order. Collected only while a leader's dispatchers listen.
         self.settles: list[entry_pb2.Settle] | None = None
 
     def _check(self) -> None:
@@ -116,7 +116,7 @@ class Groups(Part):
         del self._readers[topic_id][group.group_id]
 
     def find(self, group_id: int) -> Group | Refused:
-        """Return the group, or the refusal for an id that none has."""
+        """Return the group, or the refusal for an unknown id."""
         group = self._by_id.get(group_id)
         if group is None:
             return Refused(
@@ -134,7 +134,7 @@ class Groups(Part):
         return group
 
     def change(self, group: Group, *, moves: bool = True) -> None:
-        """Take note that a group has changed; `moves`: more than its offsets."""
+        """Mark a group as changed. `moves` means that more than its offsets changed."""
         group.frozen = None
         self._totals.stale[group.group_id] = group
         if group.is_idle:
@@ -154,19 +154,19 @@ class Groups(Part):
         return changed
 
     def add_topics(self, group: Group, topic_ids: Iterable[int]) -> None:
-        """Have a group keep these topics. `why_no_room` has no objection, and the topics exist."""
+        """Add these topics to a group. They must exist and have passed `why_no_room`."""
         added = {}
         for topic_id in topic_ids:
             if topic_id not in group.topics:
                 topic = self._topics.with_id(topic_id)
                 assert topic is not None, f"topic {topic_id} was checked"
                 added[topic_id] = Ownership(len(topic.partitions))
-        if added:  # ascending, as a snapshot has them: a loop must take the same way on every node
+        if added:  # ascending, as in a snapshot: iteration order must be the same on every node
             group.topics = dict(sorted((group.topics | added).items()))
             self._index(group)
 
     def set_metadata(self, group: Group, changes: Iterable[tuple[int, int, str]]) -> None:
-        """Keep what a commit says beside the offset of each partition, as far as there is room."""
+        """Store a commit's metadata with each partition's offset, as far as space allows."""
         total: int | None = None  # of all groups; counted at most once, when it is needed
         for topic_id, partition, text in changes:
             ownership = group.topics[topic_id]
@@ -186,7 +186,7 @@ class Groups(Part):
                     total += len(text)
 
     def why_no_room(self, group: Group, topic_ids: Iterable[int]) -> Refused | None:
-        """Return why the group cannot keep these topics, too, or None."""
+        """Return why the group cannot add these topics, or None."""
         added = 0
         for topic_id in dict.fromkeys(topic_ids):
             topic = self._topics.with_id(topic_id)
@@ -195,7 +195,7 @@ class Groups(Part):
         return self._why_full(added, f"group {group.name}")
 
     def why_not_grow(self, topic: Topic, partitions: int) -> Refused | None:
-        """Return why the groups that read a topic have no room for so many partitions more, or None."""
+        """Return why the groups that read a topic have no capacity for that many more partitions, or None."""
         readers = len(self._readers.get(topic.topic_id, ()))
         return self._why_full(readers * partitions, f"topic {topic.name}")
 
@@ -218,7 +218,7 @@ class Groups(Part):
         for group_id in sorted(self._with_dead_letters):
             group = self._by_id[group_id]
             settings = group.settings
-            if settings.dead_letters == topic_id:  # records would be tried for ever, or be lost
+            if settings.dead_letters == topic_id:  # records would be retried forever, or be lost
                 settings.dead_letters, settings.paused_for_ms = 0, FOR_EVER_MS
                 settings.pause_reason = "the topic of its dead letters was deleted"
                 self.change(group)
@@ -244,7 +244,7 @@ class Groups(Part):
                 self._unencoded[group.group_id] = group
 
     def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
-        """See Part: an offset whose record is gone moves to the first one there is, or the group stops.
+        """Advance each offset whose record was deleted to the first retained one, or stop the group.
 
         In a table beyond the limits of level 3 that would stall every trim, so idle groups wait for wake().
         """
@@ -273,7 +273,7 @@ class Groups(Part):
                         self._lift(group, topic.topic_id, number, each.start_offset, context)
 
     def add_partitions(self, topic: Topic, context: Context) -> None:
-        """A topic has more partitions: each group that reads it begins there with the first record."""
+        """Add a topic's new partitions to each group that reads it, starting at their first record."""
         change = TopicChange(topic.topic_id, len(topic.partitions), context.stamp, context.time_ms)
         self._change_topic(self._readers.get(topic.topic_id, {}), change)
 
@@ -405,7 +405,7 @@ class Groups(Part):
     # Snapshots --------------------------------------------------------------------------------
 
     def save(self) -> Saved:
-        """See Part. Only groups that changed since the last call are copied: 40 bytes a partition."""
+        """Freeze the groups. Only those changed since the last call are copied: 40 bytes a partition."""
         frozen = [group.frozen or group.freeze() for group in self]
         return partial(_write, frozen, [group.deferred for group in self])
 

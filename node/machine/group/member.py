@@ -1,4 +1,4 @@
-"""Member: one process that reads for a group."""
+"""One consumer process of a group."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from quorumlog.proto import entry_pb2
 
 
 class Member(NamedTuple):
-    """Replaced, never changed: states that are being written hold it."""
+    """An immutable group member: snapshots that are being written refer to it."""
 
     member_id: int  # stamp
     uuid: bytes
@@ -28,7 +28,7 @@ class Member(NamedTuple):
 
     @property
     def label(self) -> str:
-        """What users recognize it by."""
+        """The name that users see."""
         return self.instance_id or f"{self.client_id}@{self.host}"
 
     @property

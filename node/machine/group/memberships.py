@@ -1,4 +1,4 @@
-"""Memberships: processes join a group and leave it."""
+"""Group membership: consumers join and leave."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ _GLOB: Final = re.compile(r"[A-Za-z0-9._*-]{1,249}")
 
 
 class Memberships(Part):
-    """See the module.
+    """Applies join_group and leave_group.
 
-    - A join that is repeated, known by its uuid, changes nothing but subscription and lease.
-    - A process that joins under the instance id of another takes over its partitions in the same entry. The
-      grants are new, so the other one can commit nothing more.
+    - A repeated join, recognized by its uuid, changes only the subscription and the lease.
+    - A process that joins with another's instance id takes over its partitions in the same entry. The
+      assignments are new, so the old process can no longer commit.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -119,7 +119,7 @@ class Memberships(Part):
 
 
 def unknown_member(group: Group, member_id: int) -> Refused:
-    """Return the refusal for a member that a group does not have, with what became of it."""
+    """Return the refusal for an unknown member, including what happened to it."""
     last = next((each for each in reversed(group.events) if each.member_id == member_id), None)
     why = f": {last.kind}: {last.reason}" if last is not None else ""
     problem = f"group {group.name}: member {member_id} is no longer in the group{why}"
@@ -128,7 +128,7 @@ def unknown_member(group: Group, member_id: int) -> Refused:
 
 
 def _replace(group: Group, before: Member, member: Member, context: Context) -> None:
-    """Give everything of one member to another."""
+    """Transfer everything from one member to another."""
     for ownership in group.topics.values():
         for partition, waiting in enumerate(ownership.pending):
             if waiting == before.member_id:

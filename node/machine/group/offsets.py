@@ -1,4 +1,4 @@
-"""GroupOffsets: how far a group is done with each partition."""
+"""The committed offsets of consumer groups."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ class _Step(NamedTuple):
 
 
 class GroupOffsets(Part):
-    """See the module.
+    """Applies commit_offsets and seek_group.
 
-    - A member commits only what it has, and under the grant that it has it by.
-    - The last commit counts, also a lower one: a consumer may go back.
-    - A seek ends the present grants, so whatever was in hand before it cannot be committed any more.
+    - A member commits only partitions that it owns, under their current assignment.
+    - The last commit wins, even a lower one: a consumer may rewind.
+    - A seek ends the current assignments, so records that were in flight can no longer be committed.
     - In a classic group a member commits any partition, under the current generation. The offset may be
-      outside the partition, and metadata without room is refused instead of dropped.
+      outside the partition, and metadata that does not fit is refused instead of dropped.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -107,7 +107,7 @@ class GroupOffsets(Part):
         context: Context,
         why_not: Callable[[Topic, _Step], Refused | None] = lambda topic, step: None,
     ) -> Group | Refused:
-        """`why_not`: what else speaks against an offset."""
+        """Check the offsets. `why_not` is an additional check for each offset."""
         if any(len(each.partitions) != len(each.offsets) for each in topics):
             return Refused(Reason.BAD_REQUEST, "offsets: expected one for each partition")
         for step in _steps(topics):
@@ -162,7 +162,7 @@ class GroupOffsets(Part):
                 ownership.grant(step.partition, owner, context.stamp)
                 ownership.pending[step.partition] = waiting
             elif was_stopped:
-                group.regroup(context)  # it can be given out again
+                group.regroup(context)  # it can be assigned again
         for step in steps[-MAX_EVENTS:]:  # earlier events would be dropped at once
             group.tell(
                 context,
@@ -178,7 +178,7 @@ class GroupOffsets(Part):
         return GroupSought(context.stamp)
 
     def _kept_steps(self, group: Group, topics: _Offsets) -> list[_Step]:
-        """Return the offsets of a request, and have the group keep their topics."""
+        """Return the offsets of a request, and add their topics to the group."""
         steps = list(_steps(topics))
         self._groups.add_topics(group, dict.fromkeys(step.topic_id for step in steps))
         return steps
@@ -213,7 +213,7 @@ def _why_bad(topic: Topic, step: _Step, is_classic: bool) -> Refused | None:
 
 
 def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused | None:
-    """Return why a commit to a classic group is not that of a current member, nor of an empty group."""
+    """Return why a commit to a classic group is refused: it needs a current member or an empty group."""
     if not commit.member_id:
         if group.members and not commit.deletes:
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} has Kafka consumers: stop them first")
@@ -228,7 +228,7 @@ def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused |
 
 
 def _why_not_owner(group: Group, member_id: int, topic: Topic, step: _Step) -> Refused | None:
-    """Return why a member may not commit there, or why no one may without being a member."""
+    """Return why the member, or a caller that is not a member, may not commit to this partition."""
     ownership = group.topics.get(topic.topic_id)
     owner = ownership.owners[step.partition] if ownership is not None else 0
     granted_at = ownership.granted_at[step.partition] if ownership is not None else 0

@@ -1,4 +1,4 @@
-"""Ownership: one topic's partitions in a group, column by column: 40 bytes each."""
+"""One topic's partitions in a group, stored in columns: 40 bytes per partition."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from typing import Final
 from quorumlog.node.machine.group.settled import Settled
 from quorumlog.proto import entry_pb2
 
-NO_ONE: Final = 2**64 - 1  # waits for a partition that its owner has to give back
+NO_ONE: Final = 2**64 - 1  # pending owner of a partition that its owner must release
 _COLUMNS: Final = ("offsets", "commit_ms", "owners", "granted_at", "pending")
 
 
 class Ownership:
-    """See the module. Each column has a number for each partition.
+    """The owners and offsets of a topic's partitions. Each column has one number per partition.
 
     offsets     of the next record for the group, plus one; 0: none yet
-    commit_ms   when that was said
+    commit_ms   when that offset was committed
     owners      member id; 0: none
-    granted_at  stamp of the entry that gave the partition to its owner, or took it from one
-    pending     who gets it once the owner gives it back; 0: it stays; NO_ONE
+    granted_at  stamp of the entry that assigned or revoked the partition
+    pending     the next owner, once the current one releases it; 0: no change; NO_ONE
 
     A queue has no owners. `granted_at` is then the stamp of its beginning there, or of the last seek, and
-    `offsets` rises as records are settled; `settled` has what stands above it.
+    `offsets` rises as records are settled; `settled` holds the outcomes above it.
     """
 
     __slots__ = (*_COLUMNS, "dead", "expired", "metadata", "settled", "stopped_at")
@@ -38,7 +38,7 @@ class Ownership:
         for name in _COLUMNS:
             setattr(self, name, array("Q", bytes(8 * partitions)))
         self.metadata: dict[int, str] = {}  # of commits, by partition
-        self.stopped_at: dict[int, int] = {}  # the offset whose record is gone, until a seek
+        self.stopped_at: dict[int, int] = {}  # the offset whose record was deleted, until a seek
         self.settled: dict[int, Settled] = {}  # of a queue, by partition; empty ones are left out
         self.dead = 0  # records of a queue that members gave up
         self.expired = 0
@@ -47,38 +47,38 @@ class Ownership:
         return len(self.owners)
 
     def grow(self, partitions: int) -> None:
-        """Have room for so many partitions."""
+        """Extend the columns to this many partitions."""
         more = bytes(8 * (partitions - len(self)))
         for name in _COLUMNS:
             getattr(self, name).frombytes(more)
 
     def offset(self, partition: int) -> int | None:
-        """Return where the group goes on, or None."""
+        """Return the offset at which the group resumes, or None."""
         stored = self.offsets[partition]
         return stored - 1 if stored else None
 
     def set_offset(self, partition: int, offset: int, time_ms: int) -> None:
-        """Set where the group goes on."""
+        """Set the offset at which the group resumes."""
         self.offsets[partition] = offset + 1
         self.commit_ms[partition] = time_ms
 
     def grant(self, partition: int, member_id: int, stamp: int) -> None:
-        """Give a partition to a member (0: to no one). What was granted before ends."""
+        """Assign a partition to a member (0: to none), ending its previous assignment."""
         self.owners[partition] = member_id
         self.pending[partition] = 0
         self.granted_at[partition] = stamp
 
     def release(self, partition: int, stamp: int) -> None:
-        """Take a partition from its owner; it goes to the member that waits for it, if one does."""
+        """Revoke a partition from its owner, and assign it to its pending owner, if any."""
         waiting = self.pending[partition]
         self.grant(partition, 0 if waiting == NO_ONE else waiting, stamp)
 
     def owned_by(self, member_id: int) -> Iterator[int]:
-        """Yield the partitions that a member has."""
+        """Yield the partitions that a member owns."""
         return (number for number, owner in enumerate(self.owners) if owner == member_id)
 
     def copy(self) -> Ownership:
-        """Return it as it is now."""
+        """Return an independent copy."""
         copied = Ownership(0)
         for name in _COLUMNS:
             setattr(copied, name, getattr(self, name)[:])

@@ -1,4 +1,4 @@
-"""Settled: what is done of one partition above a queue's offset, and what has failed there."""
+"""The done and failed records of one partition, above a queue's offset."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Failure(NamedTuple):
 
 
 class Settled:
-    """See the module. A record that waits pins one run, however many done ones stand behind it.
+    """Runs of done records, and failures. A pending record pins one run, however many done ones follow.
 
     - Runs are ascending, and do not touch; the first one begins above the queue's offset.
     - No record is both done and failed.
@@ -38,12 +38,12 @@ class Settled:
         self.failed: dict[int, Failure] = dict(failed)
 
     def __len__(self) -> int:
-        """Return how much there is to be kept."""
+        """Return the number of stored runs and failures."""
         return len(self._firsts) + len(self.failed)
 
     @property
     def runs(self) -> Iterator[Run]:
-        """What is done."""
+        """The runs of done records."""
         return zip(self._firsts, self._ends, strict=True)
 
     @property
@@ -56,7 +56,7 @@ class Settled:
         return sum(min(end, offset) - first for first, end in self.runs if first < offset)
 
     def is_done(self, offset: int) -> bool:
-        """Say whether a record is done."""
+        """Return whether a record is done."""
         return offset < self.done_until(offset)
 
     def done_until(self, offset: int) -> int:
@@ -70,12 +70,12 @@ class Settled:
         return self._firsts[number] if number < len(self._firsts) else None
 
     def overlaps(self, run: Run) -> bool:
-        """Say whether any record of a run is done."""
+        """Return whether any record of a run is done."""
         following = self.next_done(run[0])
         return self.is_done(run[0]) or (following is not None and following < run[1])
 
     def add(self, run: Run) -> None:
-        """Take note that records are done."""
+        """Mark records as done."""
         first, end = run
         low, high = bisect_left(self._ends, first), bisect_right(self._firsts, end)
         if low < high:
@@ -92,18 +92,18 @@ class Settled:
         return reached
 
     def lift(self, start: int) -> int:
-        """Do the same for the first offset that can still be read: the records below it are gone."""
+        """Like `advance`, from the first readable offset: the records below it were deleted."""
         self._forget_failures(0, start)
         return self.advance(start)
 
     def fail(self, offset: int, failure: Failure) -> None:
-        """Take note of a failure, if it is the next one of a record that is not done."""
+        """Record a failure, if it is the next one of a record that is not done."""
         known = self.failed.get(offset)
         if not self.is_done(offset) and failure.attempts == (known.attempts if known else 0) + 1:
             self.failed[offset] = failure
 
     def copy(self) -> Settled:
-        """Return it as it is now."""
+        """Return an independent copy."""
         return Settled(self.runs, self.failed.items())
 
     def to_state(self, offset: int) -> entry_pb2.SettledRecords:
@@ -144,5 +144,5 @@ def lengths_of(offset: int, runs: Iterable[Run]) -> list[int]:
 
 
 def failed_records(failed: Iterable[tuple[int, Failure]]) -> list[entry_pb2.FailedRecord]:
-    """Return failures as entries and snapshots have them."""
+    """Return failures in the form that entries and snapshots use."""
     return [entry_pb2.FailedRecord(offset=offset, **failure._asdict()) for offset, failure in sorted(failed)]

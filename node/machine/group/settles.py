@@ -1,4 +1,4 @@
-"""Settles: the records of queues that are done, or have failed."""
+"""Acknowledgements and failures of queue jobs."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_par
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 
-# Of one partition: runs and failed records. A dispatcher gives out nothing more beyond half of it.
+# Runs and failed records per partition. A dispatcher stops delivering above half of this.
 MAX_SETTLED: Final = 8_192
 MAX_ALL_SETTLED: Final = 262_144  # of all partitions: 64 MiB
-FAIR_SETTLED: Final = 64  # a partition always has so much
+FAIR_SETTLED: Final = 64  # always available to a partition
 _EVENTS: Final = {entry_pb2.DEAD: "dead", entry_pb2.ENDED: "ended", entry_pb2.EXPIRED: "expired"}
 
 
 class _Finding(NamedTuple):
-    """What a settle is about."""
+    """The result of checking a settle operation."""
 
     group: Group
     ownership: Ownership
@@ -33,10 +33,10 @@ class _Finding(NamedTuple):
 
 
 class Settles(Part):
-    """See the module.
+    """Applies settle operations, which mark jobs as done or failed.
 
-    - What was given out before a seek settles nothing after it.
-    - A record that is done stays so, whoever says it. One that has failed is open, and counts the attempts.
+    - A delivery from before a seek settles nothing after it.
+    - A done record stays done, whoever reported it. A failed one stays open, and its attempts are counted.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -86,7 +86,7 @@ class Settles(Part):
                 return Refused(Reason.ALREADY_DONE, problem, (("offset", str(done[0])),))
         before = len(settled or ())
         added = len(found.runs) + len(settle.failed)
-        if not self._has_room(before, added):  # what fills gaps takes none: it is worth a closer look
+        if not self._has_room(before, added):  # filling gaps needs no space, so check exactly
             after = settled.copy() if settled else Settled()
             _follow(after, found.ownership.offset(settle.partition) or 0, settle, found.runs, context.time_ms)
             size = len(after)
@@ -121,7 +121,7 @@ class Settles(Part):
         return RecordsSettled(offset)
 
     def _count(self, settle: entry_pb2.Settle, found: _Finding, count: int, context: Context) -> None:
-        """Take note of records that no member has done."""
+        """Account for records that no member completed."""
         if settle.given_up == entry_pb2.EXPIRED:
             found.ownership.expired += count
         else:
@@ -135,7 +135,7 @@ class Settles(Part):
 def _follow(
     settled: Settled, offset: int, settle: entry_pb2.Settle, runs: Sequence[Run], time_ms: int
 ) -> int:
-    """Take note of a settle; return the queue's offset after it."""
+    """Record a settle, and return the queue's offset after it."""
     for first, end in runs:
         if end > offset:
             settled.add((max(first, offset), end))

@@ -1,4 +1,4 @@
-"""TopicChange: the deletion or growth of a topic, as it affects each group that reads it."""
+"""The deletion or growth of a topic, as it affects each group that reads it."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Guards: conditions on the state just before a command. The command is refused as a whole unless they hold.
+"""Guards: conditions on the state just before a command. If one fails, the whole command is refused.
 
-They are checked here and not before the command is proposed: between that moment and this one other entries
-come.
+They are checked at apply time, because other entries can be applied after the command is proposed.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ _HELD = GuardHeld()
 
 
 class Guards(Part):
-    """See the module."""
+    """Checks the guards of a command."""
 
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]

@@ -1,9 +1,9 @@
-"""RecentKeys: the last offset of each key that was appended lately, for guards on single keys.
+"""The last offset of each recently appended key, for guards on single keys.
 
-It begins empty with each segment. A replay begins with a segment, too, so all nodes have the same keys though
-no snapshot holds them. Forgetting is always safe: a guard that reaches back too far is refused.
+The table is cleared at each segment. A replay also starts at a segment, so all nodes have the same keys
+although no snapshot holds them. Forgetting is always safe: a guard that reaches back too far is refused.
 
-In an encrypted log the hashes depend on the encryption key, so it also begins empty when that key changes.
+In an encrypted log the hashes depend on the encryption key, so a key change also clears the table.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ KEYS_MAX: Final = 65_536  # of all partitions: about 7 MB. It decides results: a
 
 
 def key_hash(key: bytes | None, secret: bytes) -> int:
-    """Return the number that stands for a key. A collision refuses a write; it never lets one through."""
+    """Return the hash of a key. A collision can refuse a write, but never wrongly allow one."""
     return 0 if key is None else int.from_bytes(blake2b(key, key=secret, digest_size=8).digest(), "little")
 
 
@@ -36,7 +36,7 @@ class Window:
 
 
 class RecentKeys(Part):
-    """See the module."""
+    """Holds a window of recent keys for each partition."""
 
     def __init__(self, _parts: Parts) -> None:
         self._windows: dict[PartitionKey, Window] = {}

@@ -1,11 +1,12 @@
-"""Transactions: commands whose repeats are recognized as a whole, and whose outcome can be learned later.
+"""Transactions: commands that are deduplicated as a whole, and whose outcome can be queried later.
 
-A producer has one transaction under way. Its transactions are numbered from 1 in each epoch, so:
-- the number and digest of the last one that was applied belong to a repeat, which gets the first result;
-- the next number is new; everything else is out of sequence;
-- opening the producer again fences what is still on its way, and tells which number was applied last.
+A producer has one transaction in flight. Its transactions are numbered from 1 in each epoch, so:
 
-The batches' sequences would not be enough: what else is in a transaction has none.
+- the number and digest of the last applied one identify a repeat, which gets the first result;
+- the next number is new, and anything else is out of sequence;
+- reopening the producer fences what is still in flight, and returns the last applied number.
+
+Batch sequences are not enough, because a transaction's other operations have none.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from quorumlog.proto.reason import Reason
 
 
 class Transactions(Part):
-    """See the module. It changes the state of producers."""
+    """Checks each transaction's number, and records its outcome in the producer."""
 
     def __init__(self, parts: Parts) -> None:
         self._producers = parts[Producers]
@@ -39,7 +40,7 @@ class Transactions(Part):
     def _first_result(
         self, transaction: entry_pb2.Transaction, _context: Context
     ) -> Transacted | Refused | None:
-        """Return the first result of a repeat, why this is neither that nor next, or None if it is next."""
+        """Return the first result of a repeat, a refusal, or None if this is the next transaction."""
         producer = self._producers.find(transaction.producer_id, transaction.epoch)
         if isinstance(producer, Refused):
             return producer
