@@ -4,13 +4,13 @@
     overhead.py    measures the indexes, views and snapshots that the size limit counts
     facts.py       what the planner knows
     planner.py     decides, without I/O: trim, drop, move or compact
-    layout.py      the planner's choice of which archive files to keep and which to write again
+    layout.py      the planner's choice of which archive files to keep and which to rewrite
     compaction_steps.py  its choice of the partitions that a compaction rewrites next
     plan.py        what the planner has decided
-    rewriter.py    writes archive files, copies them to a majority, and names them in the log
+    rewriter.py    writes archive files, copies them to a majority, and publishes them in the log
     condensing.py  the child process that writes them
     lag.py         detects that the cleaner falls behind
-    cleaner.py     the loop: survey, plan, carry out; and the alarm when nothing helps
+    cleaner.py     the loop: survey, plan, execute; and the alarm when it is blocked
 
 Every decision becomes a log entry, so all nodes delete the same records. A segment is dropped only when each
 topic has trimmed its records there, has moved them to archive files, or may lose them to a limit of the log.

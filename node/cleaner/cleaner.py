@@ -1,6 +1,6 @@
-"""Cleaner: surveys, plans and carries out the plan, again and again, while this node leads.
+"""The cleaner's loop: survey, plan and execute, for as long as this node leads.
 
-Rewrites may take hours, so one round of them runs beside the passes.
+Rewrites may take hours, so one round of them runs concurrently with the passes.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ logger = logging.getLogger(__name__)
 PAUSE_S: Final = 1.0  # between two passes
 REST_PAUSES: Final = 10  # after a topic's rewrite has failed; or as long as the attempt took
 BLOCKED_S: Final = 60.0  # until the alarm; longer than a lagging follower may hold up a drop
-_SHARE: Final = 20  # a look that takes long is followed by a pause that is so many times longer
+_SHARE: Final = 20  # a slow survey is followed by a pause this many times as long
 _PARTITIONS_MAX: Final = 4_096  # in one entry
 
 
 class Cleaner:
-    """See the module."""
+    """Runs cleaning passes on the leader, and raises an alarm when they are blocked."""
 
     def __init__(self, raft_group: RaftGroup, config: LogConfig) -> None:
         self.stats = CleanerStats()
@@ -91,7 +91,7 @@ class _Term:
             try:
                 if self._consensus.is_leader:
                     self._report(await self._pass())
-            except RaftError as error:  # the next leader goes on
+            except RaftError as error:  # the next leader continues
                 logger.debug("cleaner: %s", error)
                 self._report([str(error)])
             except Exception as error:
@@ -105,7 +105,7 @@ class _Term:
                 timer.cancel()
 
     async def _pass(self) -> list[str]:
-        """Return what blocks the cleaner."""
+        """Run one pass, and return what blocks the cleaner."""
         if self._config.clean_bytes_per_s and not self._busy:
             await self._rewriter.abandon_unpublished()
         facts = await self._look()
@@ -125,7 +125,7 @@ class _Term:
             )
             plan.drop = None
         await self._carry_out(plan, facts)
-        # A failure is over when its topic has nothing left to do.
+        # A failure is cleared when its topic has no work left.
         for topic_id, (_, retry_at) in list(self._failures.items()):
             if retry_at < began_s and topic_id not in (facts.topics if self._busy else facts.resting):
                 del self._failures[topic_id]
@@ -180,14 +180,14 @@ class _Term:
         return ""
 
     def _is_outdated(self, facts: Facts) -> bool:
-        """Has someone changed a limit during the survey? The old one must not delete anything then."""
+        """Return whether a limit changed during the survey. The old limit must then delete nothing."""
         if facts.limits != self._config.retention.agreed(self._machine.log_limits):
             return True
         topics = ((self._machine.topics.with_id(each.topic_id), each) for each in facts.topics.values())
         return any(topic is not None and topic.settings is not known.settings for topic, known in topics)
 
     def _finished_redactions(self) -> Iterator[entry_pb2.Operation]:
-        """Say that redacted bytes are gone when the log says so, and this node has deleted its files."""
+        """Report redacted bytes as erased once the log says so and this node has deleted its files."""
         redactions = self._machine.redactions
         unremoved = self._survey.unremoved() if redactions.topics else {}
         for topic_id, hidden in redactions.topics.items():
@@ -226,9 +226,9 @@ class _Term:
             logger.warning("cleaner: %s", self._failures[min(failures)][0])
 
     def _report(self, blockers: Sequence[str]) -> None:
-        """Raise the alarm when something has blocked the cleaner for a while. It names the first cause.
+        """Raise the alarm, naming the first cause, when the cleaner has been blocked for a while.
 
-        At most the longest pause counts between two passes: a process that stood still was not blocked.
+        The time between two passes counts up to the longest pause: a suspended process was not blocked.
         """
         now_s = self._loop.time()
         blocked_s, since_s = self._blocked or (0.0, now_s)

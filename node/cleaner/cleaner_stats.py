@@ -1,4 +1,4 @@
-"""CleanerStats: what the cleaner has done at this node. Only a leader cleans."""
+"""Statistics of the cleaner on this node. Only a leader cleans."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class CleanerStats:
-    """Counters since the node started, but for `last_pass_ms` and `waiting_bytes`."""
+    """Counters since the node started, except for `last_pass_ms` and `waiting_bytes`."""
 
     passes: int = 0  # over all topics
     failures: int = 0  # of a pass, or of one topic within it

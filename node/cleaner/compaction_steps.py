@@ -27,9 +27,9 @@ GROUPS_MAX: Final = 64  # of a topic; this bounds its small files
 def next_step(
     topic: TopicFacts, files: Sequence[File], compaction: Compaction, step_bytes: int
 ) -> tuple[Rewrite, int]:
-    """Return the next step and the size of its input, which only a single group or file takes over the limit.
+    """Return the next step and its input size. Only a single group or file may exceed the limit.
 
-    `files`: those of the topic that are not trimmed, in order.
+    `files` are the topic's untrimmed files, in order.
     """
     current = layout.unchanged(topic.archived)
     progress = topic.archived.running_compaction
@@ -77,7 +77,7 @@ def _start(topic: TopicFacts, files: Sequence[File], compaction: Compaction) -> 
 
 
 def _groups_by_file(topic: TopicFacts, files: Sequence[File], group_size: int) -> list[set[int]]:
-    """Return for each file the groups of which it has records, even trimmed ones, or marks a gap."""
+    """Return, for each file, the groups for which it has records (even trimmed ones) or marks a gap."""
     groups, begins = [], topic.starts
     for file in files:
         held = layout.beyond(file.ends, begins) | {number for number, size in enumerate(file.sizes) if size}
@@ -95,7 +95,7 @@ def _sizes_by_group(topic: TopicFacts, files: Sequence[File], group_size: int) -
 
 
 def _linked(group: int, shared: Set[frozenset[int]]) -> set[int]:
-    """Return the groups that shared files connect with this one."""
+    """Return the groups that are connected to this one through shared files."""
     linked = {group}
     while more := [each for each in shared if each & linked and not each <= linked]:
         linked.update(*more)

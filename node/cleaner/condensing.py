@@ -17,10 +17,10 @@ MODULE: Final = "quorumlog.storage.archive"
 
 
 async def condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) -> list[Outcome]:
-    """Carry out orders at this node; cancelling it ends the process.
+    """Execute orders on this node. Cancellation ends the child process.
 
-    Afterwards the archive has the files of each topic whose orders have all succeeded, and nothing is left of
-    the others. Raises OSError.
+    Afterwards the archive has the files of each topic whose orders all succeeded, and no files of the others.
+    Raises OSError.
     """
     archive = log.archive
     archive.prepare()
@@ -49,12 +49,12 @@ async def condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) 
 
 
 def _converse(process: subprocess.Popen[str], orders: Sequence[CondenseOrder]) -> list[Outcome]:
-    """Give the process its orders; return their outcomes, when it has ended."""
+    """Send the orders to the process, and return their outcomes once it has exited."""
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
     printed, problem = "", "the rewrite process exited before reading its input"
-    with suppress(BrokenPipeError), process:  # it has ended before its time
+    with suppress(BrokenPipeError), process:  # it exited early
         process.stdin.write("".join(order.to_json() + "\n" for order in orders) + "\n")
         process.stdin.flush()  # and stays open: the process ends with this one
         printed, problem = process.stdout.read(), process.stderr.read().strip()[-500:]

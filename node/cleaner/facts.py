@@ -1,4 +1,4 @@
-"""Facts: everything that the planner knows, as of one look at the log."""
+"""The planner's input."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Usage(NamedTuple):
 
     next_base: int
     size: int
-    needed: int  # bytes that would have to move before it can go
+    needed: int  # bytes that must move before it can be deleted
 
 
 class File(NamedTuple):
@@ -82,18 +82,18 @@ class TopicFacts:
     sized_from: Sequence[int] = ()
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
-        """Is a run in segment `base` read from there, given these archive files?"""
+        """Return whether a run in segment `base` is still read from there, given these archive files."""
         return archived is not None and archived.next_base <= base and run.end > self.starts[run.partition]
 
 
 @dataclass(slots=True)
 class Facts:
-    """See the module."""
+    """Everything that the planner knows, as of one survey of the log."""
 
     now_ms: int  # by the clocks of a majority; 0: unknown, so nothing is old
     limits: RetentionLimits
     feature_level: int
-    log_start: int  # as agreed
+    log_start: int  # replicated
     active_base: int
     log_bytes: int  # from `log_start` on
     free_bytes: int

@@ -1,4 +1,4 @@
-"""Lag: detects that rewrites become due faster than the cleaner completes them."""
+"""Detects that rewrites become due faster than the cleaner completes them."""
 
 from __future__ import annotations
 

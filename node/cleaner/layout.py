@@ -1,4 +1,4 @@
-"""Layout: which archive files of a topic stay, and which are written again. A part of the planner."""
+"""Chooses which archive files of a topic are retained and which are rewritten. A part of the planner."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ class Logged(NamedTuple):
 
 
 def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
-    """Are there offsets in neither files nor log? Release 35a39b7 dropped files that had no records."""
+    """Return whether some offsets are in neither files nor log.
+
+    Release 35a39b7 dropped files that had no records.
+    """
     last = files.get(topic.archived.files[-1]) if topic.archived.files else None
     if (last is None and topic.archived.files) or topic.archived.progress:  # a compaction closes gaps
         return False
@@ -41,7 +44,7 @@ def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
 
 
 def released(topic: TopicFacts, files: Mapping[int, File]) -> Layout | None:
-    """Return the layout without the files that the topic's starts have passed; None: there are none."""
+    """Return the layout without the fully trimmed files, or None if there are none."""
     archived = topic.archived
     candidates = archived.files if archived.progress and any(topic.starts) else archived.files[:1]
     if all(file is not None and not _covers(topic.starts, file.ends) for file in map(files.get, candidates)):
@@ -62,9 +65,10 @@ def moved(
     logged: Logged | None,
     step_bytes: int,
 ) -> Layout | None:
-    """Return the layout that has the logged records, too, and no redacted ones; None: a file is corrupt.
+    """Return the layout with the logged records added and redacted ones removed; None if a file is corrupt.
 
-    `archived`: the topic's files, or those of its undo. Redacted files beyond `step_bytes` are left.
+    `archived` is the topic's files, or those of its undo. Redacted files beyond `step_bytes` are left as they
+    are.
     """
     kept = _kept(topic, archived, files)
     running = archived.running_compaction
@@ -106,7 +110,7 @@ def untrimmed(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
 
 
 def compacted(topic: TopicFacts, kept: Sequence[File], next_base: int) -> Layout:
-    """Return the layout in which all records before a segment are written again."""
+    """Return the layout in which all records before a segment are rewritten."""
     piece = Piece(kept, topic.starts, takes_log=True)
     through = topic.hidden.raft_index if topic.hidden else topic.archived.redacted_through
     return Layout([piece], max(next_base, topic.archived.next_base), through)
@@ -143,10 +147,10 @@ def _unchanged(archived: ArchivedTopic, parts: Sequence[tuple[int, int] | Piece]
 
 
 def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File]) -> list[tuple[int, int]]:
-    """Return sum and size of the files that cover offsets from the topic's starts on.
+    """Return the checksum and size of the files that cover offsets from the topic's starts on.
 
-    A file without records counts too: only it says that its offsets are a gap. A corrupt file stays until the
-    starts have passed the whole archive, or a later file that has the ends of all partitions.
+    A file without records counts too, because only it marks its offsets as a gap. A corrupt file is retained
+    until the starts have passed the whole archive, or a later file that has the ends of all partitions.
     """
     if archived is topic.archived and topic.logged_from and _covers(topic.starts, topic.logged_from):
         return []
@@ -202,7 +206,7 @@ def _cleaned(
 
 
 def _is_unclean(topic: TopicFacts, archived: ArchivedTopic, begins: Sequence[int], file: File) -> bool:
-    """May a file that begins at these offsets hold something that has to leave the disks?"""
+    """Return whether a file that starts at these offsets may hold data that must be erased."""
     hidden, ends = topic.hidden, file.ends
     clean_through = max(archived.redacted_through, file.planned_after)
     if hidden is None or clean_through >= hidden.raft_index:

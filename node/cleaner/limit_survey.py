@@ -1,4 +1,4 @@
-"""LimitSurvey: finds the offsets at which the age and size limits cut each partition."""
+"""Finds the offsets at which the age and size limits cut each partition."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _Unexpired: TypeAlias = dict[tuple[object, ...], dict[int, tuple[int, int]]]
 
 
 class LimitSurvey:
-    """Uses the catalogue. It reads a file only when a partition's oldest record has expired."""
+    """Finds the cut offsets in the catalogue.
+
+    It reads a file only when a partition's oldest record has expired.
+    """
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._machine = raft_group.machine

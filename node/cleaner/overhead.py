@@ -1,4 +1,4 @@
-"""Overhead: the sizes of the indexes, views and snapshots that accompany sealed segments."""
+"""The sizes of the indexes, views and snapshots that accompany sealed segments."""
 
 from __future__ import annotations
 

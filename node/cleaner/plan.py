@@ -1,4 +1,4 @@
-"""Plan: what the planner has decided."""
+"""The planner's output."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Piece(NamedTuple):
 class Layout(NamedTuple):
     """The archive files that a topic gets; the other fields are those of ArchivedTopic."""
 
-    parts: Sequence[tuple[int, int] | Piece]  # sum and size of a file that stays, or new files
+    parts: Sequence[tuple[int, int] | Piece]  # checksum and size of a retained file, or new files
     next_base: int
     redacted_through: int
     dirty_bytes: int = 0
@@ -65,15 +65,15 @@ class Drop(NamedTuple):
 
 @dataclass(slots=True)
 class Plan:
-    """See the module. Only `rewrites` take long."""
+    """The actions of one cleaning pass. Only `rewrites` take long."""
 
     trims: dict[int, Sequence[int]] = field(default_factory=dict)  # new start offsets, by topic id
     drop: Drop | None = None
-    rolls: bool = False  # the active segment has to end
+    rolls: bool = False  # the active segment must be sealed
     settles: list[int] = field(default_factory=list)  # topics whose undo ends
-    releases: dict[int, Rewrite] = field(default_factory=dict)  # by topic id; they only give up files
+    releases: dict[int, Rewrite] = field(default_factory=dict)  # by topic id; they only release files
     rewrites: list[Rewrite] = field(default_factory=list)  # valid only after all `trims`
     keep_free_bytes: int = 0  # of the disk, during the rewrites
     waiting_bytes: int = 0  # of compacted topics: sealed and old enough, but not compacted yet
     due_bytes: int = 0  # an estimate of what all due compactions and moves have to read
-    blockers: list[str] = field(default_factory=list)  # why something that has to go cannot
+    blockers: list[str] = field(default_factory=list)  # why a due deletion is blocked

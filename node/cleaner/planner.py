@@ -1,8 +1,8 @@
-"""The planner: decides what goes. It does no I/O, and keeps nothing between calls.
+"""The planner: decides what is deleted. It does no I/O, and keeps no state between calls.
 
-- A record goes only by a trim, by a limit of the log, or by a compaction that is due. A move keeps them all.
-- The limits of the log apply to segments and archive files alike, and never to compacted topics or an undo.
-- Redacted bytes wait for at most one round of compactions. Whatever else needs their segments moves out.
+- A record is deleted only by a trim, a limit of the log, or a due compaction. A move retains all records.
+- The limits of the log apply to segments and archive files alike, but never to compacted topics or an undo.
+- Redacted bytes wait for at most one round of compactions. Other data in their segments is moved out.
 - Moves free the log in steps, oldest segments first, so that they need little disk space.
 
 Below feature level 3 an undo cannot move: it holds its segments until it ends, or a limit of the log ends it.
@@ -22,10 +22,10 @@ from quorumlog.node.cleaner.layout import Logged, highest
 from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 
-LEAST_PART: Final = 100  # a start moves when 1% of the partition would go; else each pass would add an entry
+LEAST_PART: Final = 100  # a start moves when it trims 1% of the partition; else each pass would add an entry
 COMPACT_BYTES: Final = 1 << 20  # less is not worth a file
-# New records may be half of those that were kept: so each record is written about three times, and the files
-# take half as much again as what is in use.
+# New records may reach 50% of the retained ones. Each record is then written about three times, and the files
+# take 1.5 times the size of the live data.
 NEW_SHARE: Final = 2
 FREED_BYTES: Final = 64 << 20  # that a move has to free, besides at least half of its segments
 STEP_BYTES: Final = 1 << 30  # of the log that one round of moves empties, or that one of compactions reads
@@ -89,7 +89,7 @@ def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[
 
 
 def _after(facts: Facts, result: Plan) -> Facts:
-    """Return the facts without the records and segments that go anyway."""
+    """Return the facts without the records and segments that are deleted anyway."""
     trimmed = {each: replace(facts.topics[each], starts=starts) for each, starts in result.trims.items()}
     facts, drop = replace(facts, topics={**facts.topics, **trimmed}), result.drop
     if drop is None:
@@ -103,7 +103,7 @@ def _after(facts: Facts, result: Plan) -> Facts:
 
 
 def uses_segments(facts: Facts) -> bool:
-    """Could any segment go? Otherwise `front` and `usage` may be empty."""
+    """Return whether any segment could be deleted. Otherwise `front` and `usage` may be empty."""
     return facts.limits.any or bool(facts.purges) or facts.log_bytes >= _replay_bytes(facts)
 
 
@@ -116,14 +116,14 @@ def _keep_free_bytes(facts: Facts) -> int:
 
 
 def _is_expired(facts: Facts, last_ms: int, newer_bytes: int) -> bool:
-    """Are records beyond a limit of the log?"""
+    """Return whether records exceed a limit of the log."""
     size_bytes, age_s = facts.limits.size_bytes, facts.limits.age_s
     is_too_old = age_s is not None and last_ms + age_s * 1000 <= facts.now_ms
     return is_too_old or (size_bytes is not None and newer_bytes >= size_bytes)
 
 
 def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
-    """Yield the segments that can only go together."""
+    """Yield the segments that can only be deleted together."""
     first = 0
     for after, segment in enumerate(segments, start=1):
         if segment.is_boundary:
@@ -135,7 +135,7 @@ def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
 
 
 def _drop(facts: Facts, result: Plan, *, is_held: bool) -> bool:
-    """Drop the oldest segments that may go. Return whether the next ones would, but for protected records."""
+    """Drop the oldest deletable segments. Return whether only protected records retain the next ones."""
     rest, starts = facts.log_bytes, dict[int, list[int]]()
     last_purge, overhead = max(facts.purges, default=0), facts.overhead_bytes
     for group in _groups(facts.front):
@@ -172,7 +172,7 @@ def _pinning(facts: Facts, segment: Segment) -> str:
 
 
 def _protected(facts: Facts, segment: Segment) -> set[int]:
-    """Return the topics that need a segment, and that no limit of the log may take it from."""
+    """Return the topics that need a segment and are exempt from the limits of the log."""
     return {
         topic.topic_id
         for topic, run in facts.runs_of(segment)
@@ -232,9 +232,9 @@ def _starts_by_log_limits(facts: Facts, topic: TopicFacts, cutoff_ms: float) -> 
 
 
 def _size_cutoff_ms(facts: Facts) -> float:
-    """Return a time such that the log's size limit is filled by records that are at least as new.
+    """Return a time such that the records from then on fill the log's size limit.
 
-    A file counts only when its segments are gone: until then its records would count twice.
+    A file counts only once its segments are deleted: until then its records would count twice.
     """
     limit, size = facts.limits.size_bytes, facts.log_bytes + facts.overhead_bytes
     if limit is None:
@@ -254,7 +254,7 @@ def _size_cutoff_ms(facts: Facts) -> float:
 
 
 def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
-    """End an undo whose time is up, or give up the files that the topic's starts have passed."""
+    """End an expired undo, or release the files that the topic's starts have passed."""
     undo, is_level_3 = topic.archived.before, facts.feature_level >= 3
     if undo is not None and (
         undo.archived_ms + facts.limits.clean_undo_s * 1000 <= facts.now_ms
@@ -273,7 +273,7 @@ def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
 
 
 def _compactions(facts: Facts, result: Plan) -> list[Rewrite]:
-    """Return one round of the compactions that are due, those first that have waited longest."""
+    """Return one round of due compactions, longest waiting first."""
     compactions: list[Rewrite] = []
     step_bytes = 0
     topics = [topic for topic in facts.topics.values() if topic.backlog is not None and facts.now_ms]
@@ -332,7 +332,8 @@ def _dirty(facts: Facts, topic: TopicFacts, young_after_ms: int) -> tuple[int, i
     moved_bytes, moved_ms = archived.dirty_bytes, archived.dirty_since_ms
     if not archived.alone_before:  # no compaction has covered any of them
         moved_bytes, moved_ms = archived.size_bytes, min(file.first_ms for file in files)
-    # Moved records count when the older half is ready: else each pass would compact the few that just were.
+    # Moved records count once their older half is ready; otherwise each pass would compact the few that just
+    # became ready.
     if 0 < young_after_ms < (moved_ms + max(file.last_ms for file in files)) // 2:
         return size, since_ms
     return size + moved_bytes, moved_ms
@@ -346,7 +347,7 @@ def _may_compact(facts: Facts, topic: TopicFacts, young_after_ms: int) -> bool:
 
 
 def _is_free(facts: Facts, topic: TopicFacts, result: Plan) -> bool:
-    """May a rewrite begin? After a release the topic's facts are outdated."""
+    """Return whether a rewrite may start. After a release the topic's facts are outdated."""
     return topic.topic_id not in facts.resting and topic.topic_id not in result.releases
 
 
@@ -360,7 +361,7 @@ def _corrupt(topic: TopicFacts) -> str:
 def _moves(facts: Facts, result: Plan, *, is_limit_waiting: bool) -> list[Rewrite]:
     """Return one round of moves: for a purge, for disk space, or so that a limit of the log can apply."""
     if facts.purges and facts.active_base <= min(facts.purges):
-        return []  # the segment has to end first, and then one round covers all
+        return []  # the segment must be sealed first; then one round covers all
     segments = _to_empty(facts, result)
     only: set[int] | None = None
     if is_limit_waiting and not segments:
@@ -401,7 +402,7 @@ def _move(
 
 
 def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
-    """Return the oldest segments that hold something to purge, or mostly bytes that no one needs."""
+    """Return the oldest segments that hold data to purge, or mostly unneeded bytes."""
     last_purge, worthwhile_base = max(facts.purges, default=0), _worthwhile_base(facts)
     segments: list[Segment] = []
     for group in _groups(facts.front):
@@ -420,7 +421,7 @@ def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
 
 
 def _worthwhile_base(facts: Facts) -> int:
-    """Return up to which segment it pays to move what is needed; 0: nowhere."""
+    """Return the segment up to which moving the live records is worthwhile, or 0."""
     least_bytes = FREED_BYTES if facts.free_bytes >= LOW_BYTES else 1
     most_bytes = facts.log_bytes - _replay_bytes(facts)
     found = size = freed = 0

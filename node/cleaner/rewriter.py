@@ -1,6 +1,6 @@
-"""Rewriter: carries out the planner's rewrites.
+"""Executes the planner's rewrites.
 
-condense  this node, which leads, writes the new archive files in a child process
+condense  the leader writes the new archive files in a child process
 spread    a majority of the nodes copies them
 name      an ArchiveTopic entry for each topic makes all nodes read them
 """
@@ -37,7 +37,7 @@ SPREAD_S: Final = 120.0  # without progress
 # Then the files are abandoned: the other nodes may lack space for them, which a smaller rewrite can free.
 SPREAD_ATTEMPTS: Final = 5
 _RETRY_S: Final = 1.0
-_AT_ONCE: Final = 200  # commands; applying so many holds the event loop for a few milliseconds
+_AT_ONCE: Final = 200  # commands; applying this many blocks the event loop for a few milliseconds
 
 _Written: TypeAlias = tuple[Rewrite, list[Condensed]]
 
@@ -60,10 +60,10 @@ async def run_each(raft_group: RaftGroup, operations: Sequence[entry_pb2.Operati
 
 
 class Rewriter:
-    """See the module."""
+    """Writes archive files, copies them to a majority, and publishes them in the log."""
 
     def __init__(self, raft_group: RaftGroup, bytes_per_s: int, stats: CleanerStats) -> None:
-        """`bytes_per_s`: how much is read and written."""
+        """`bytes_per_s` limits the rate of reading and writing."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._log = raft_group.log
@@ -163,7 +163,9 @@ class Rewriter:
         return ends
 
     def _problem(self, outcomes: Iterable[Outcome]) -> str:
-        """Have a corrupt source repaired now: the scrub may take days to find it, and redactions wait."""
+        """Request the repair of a corrupt source now: the scrub may take days to find it, and redactions
+        wait.
+        """
         error = next(each for each in outcomes if not isinstance(each, Condensed))
         if isinstance(error, Damaged) and (file := SealedFile.named(error.file)) is not None:
             if not self._log.has_file(file):  # retention has dropped it meanwhile
@@ -288,7 +290,7 @@ def _add_step(
 
 
 def _earliest(one: int, other: int) -> int:
-    """0 stands for none."""
+    """Return the earliest time; 0 stands for none."""
     return min(one or other, other or one)
 
 

@@ -1,7 +1,7 @@
-"""Survey: reads the log and the replicated state into the planner's Facts.
+"""Reads the log and the replicated state into the planner's Facts.
 
-Other requests go on meanwhile, so facts may be outdated when they are used. Starts only rise, and the entries
-that carry out a plan are refused if an archive has changed since.
+Other requests continue meanwhile, so facts may be outdated when they are used. This is safe because starts
+only increase, and the entries that execute a plan are refused if an archive has changed since.
 """
 
 from __future__ import annotations
@@ -34,17 +34,17 @@ from quorumlog.storage.sealed_view import SealedView
 # Bounds of `Facts.front`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
 FRONT_SEGMENTS: Final = 256
 FRONT_RUNS: Final = 100_000
-# How much of `Facts.usage` one look renews: a segment takes 0.1 ms of the event loop, a run 2 us.
+# How much of `Facts.usage` one survey refreshes: a segment takes 0.1 ms of the event loop, a run 2 us.
 USAGE_SEGMENTS: Final = 32
 USAGE_RUNS: Final = 5_000
 _ITEM_US: Final = 40  # to examine a topic or a file
 
 
 class Survey:
-    """See the module. It remembers what it has read of files, which never change."""
+    """Collects the facts for each pass. It caches what it reads from files, which are immutable."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
-        self.problems: list[str] = []  # what the last look could not read
+        self.problems: list[str] = []  # what the last survey could not read
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._log = raft_group.log
@@ -60,7 +60,7 @@ class Survey:
         self._usage_base = 0  # the next one to renew
         self._files: dict[int, File] = {}
         self._listed: dict[int, TopicFiles] = {}  # by topic id: the version that is in `_files`
-        self._differences: Differences | None = None  # changes when files come or go
+        self._differences: Differences | None = None  # changes when files are added or removed
         self._origins: dict[int, tuple[int, int]] = {}  # of these: topic id, and its `redacted_through` then
         self._logged_from: dict[int, tuple[int, Sequence[int]]] = {}  # by topic id, with its archive's index
         self._backlogs: dict[int, tuple[object, Backlog]] = {}  # with what they depend on
@@ -131,7 +131,7 @@ class Survey:
                 break
             has_state = self._log.has_state(next_base)
             if segment.is_boundary and not has_state:
-                self._log.miss_state(next_base)  # no peer may have it: the next state will do, too
+                self._log.miss_state(next_base)  # no peer may have it: the next snapshot will do, too
                 is_complete = False
             front.append(segment._replace(is_boundary=has_state))
             self._segments[base] = segment

@@ -1,4 +1,4 @@
-"""ApplyTimes: when this process applied each entry, by its monotonic clock. No I/O.
+"""When this process applied each entry, by its monotonic clock. No I/O.
 
 While the clocks are right, the log's time and the monotonic clock keep one offset, so one run describes any
 number of entries. A new run begins when the offset changes: a clock has stepped, the log's time stands still,
@@ -12,7 +12,7 @@ from bisect import bisect_left
 from dataclasses import dataclass
 from typing import Final
 
-SPREAD_MS: Final = 100  # of the offsets in a run: by so much an answer may be late
+SPREAD_MS: Final = 100  # of the offsets in a run: a result may be this late
 MAX_RUNS: Final = 8_192  # after ten years, merging still leaves fewer than half of them
 _AGE_PARTS: Final = 100  # a merged run covers at most 1% of its age
 
@@ -29,9 +29,9 @@ class _Run:
 
 
 class ApplyTimes:
-    """See the module.
+    """Stores apply times as runs of consecutive entries.
 
-    - An answer is never earlier than the moment at which the entry was applied.
+    - A returned time is never earlier than the moment at which the entry was applied.
     """
 
     def __init__(self) -> None:
@@ -61,7 +61,7 @@ class ApplyTimes:
             self._thin_out(now_ms)
 
     def applied_ms(self, raft_index: int, time_ms: int) -> float:
-        """Return when an entry that was added was applied; `time_ms`: its time, as it is read now."""
+        """Return when a recorded entry was applied. `time_ms` is the entry's time as it is read now."""
         run = self._runs[bisect_left(self._runs, raft_index, key=lambda each: each.raft_index)]
         return min(time_ms - run.offset_ms_min, run.applied_ms)
 

@@ -1,7 +1,7 @@
-"""BackupLeases: running backups ask the leader's cleaner to postpone deleting the records that they copy.
+"""Leases by which running backups make the leader's cleaner postpone deleting the records that they copy.
 
-Leases are in the leader's memory only. A backup never relies on one: it checks that it has got every record,
-and otherwise moves to a later state.
+Leases exist only in the leader's memory. A backup never relies on one: it checks that it received every
+record, and otherwise moves to a later snapshot.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ LEASES_MAX: Final = 64
 
 
 class BackupLeases:
-    """See the module.
+    """Tracks the leases, and limits how long they hold up the cleaner.
 
-    - However backups follow each other, a hold admits new leases only for HOLD_S_MAX.
+    - However backups overlap, a hold admits new leases only for HOLD_S_MAX.
     - After that, a lease lasts until HOLD_S_MAX after its backup's last progress.
-    - A hold ends only with REST_S in which no lease is held. Shorter gaps count towards its length.
+    - A hold ends only after REST_S without any lease. Shorter gaps count towards its length.
     """
 
     def __init__(self, now_s: Callable[[], float]) -> None:
@@ -43,7 +43,10 @@ class BackupLeases:
         return ["a backup has postponed retention and compaction for over an hour"] if is_long else []
 
     def renew(self, lease_id: int, *, has_progressed: bool = False) -> bool:
-        """Take or extend a lease. False: the cleaner has waited long enough, or there are too many."""
+        """Take or extend a lease.
+
+        Return False if the cleaner has waited long enough, or there are too many.
+        """
         now_s = self._now_s()
         for expired in [each for each, expiry_s in self._expiry_s.items() if expiry_s <= now_s]:
             self.release(expired)

@@ -31,7 +31,7 @@ _UNREADABLE: Final = b"\xff\xff"
 
 
 def is_quick(batches: Sequence[_Batch]) -> bool:
-    """Say whether the event loop may translate these batches itself."""
+    """Return whether these batches are small enough to translate on the event loop."""
     bodies = [body for row, body in batches if row.encoding == ENCODING_KAFKA]
     return sum(map(len, bodies)) <= _QUICK_BYTES and not any(map(is_compressed, bodies))
 

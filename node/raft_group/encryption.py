@@ -1,4 +1,4 @@
-"""Encryption: this node's keys, and the one that the cluster uses for new records."""
+"""This node's encryption keys, and the one that the cluster uses for new records."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Encryption:
 
     @property
     def is_off(self) -> bool:
-        """Whether new records are stored plain."""
+        """Whether new records are stored unencrypted."""
         return self._choice() == 0
 
     @property
@@ -43,7 +43,7 @@ class Encryption:
         return self.key_id not in (0, *self.keyring.ids)
 
     def hashes(self, record_keys: Iterable[bytes | None]) -> tuple[int, ...]:
-        """Return hashes for key guards. They hold for `key_id`: propose them at once. Raises KeyMissing."""
+        """Return hashes for key guards, valid for `key_id`: propose them at once. Raises KeyMissing."""
         secret = self.keyring.hash_secret(self.key_id)
         return tuple(key_hash(each, secret) for each in record_keys)
 

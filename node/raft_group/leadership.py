@@ -1,9 +1,8 @@
-"""Leadership: whether a node that believes it leads still does.
+"""Confirms that a node that believes it is the leader still is.
 
-A leader that is cut off does not know that it has lost its place, and a follower may lag. Either may lack a
-topic that exists, or still have a member that is gone. So if its own state lacks something, a node refuses
-only after a majority has confirmed the leader, later than the look at the state. Until then the caller gets
-an error that it may retry.
+A partitioned leader does not know that it was replaced, and a follower may lag. Either may lack a topic that
+exists, or still list a removed member. So a node refuses a request for something that its state lacks only if
+a majority confirms the leader after the state was read. Until then the caller gets a retriable error.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ def not_leader(consensus: Consensus) -> NotLeader:
 
 
 class Leadership:
-    """A node's belief about its leadership before it looks at its state: make one, look, `confirm`."""
+    """A node's leadership before it reads its state. Create one, read the state, then call `confirm`."""
 
     def __init__(self, consensus: Consensus) -> None:
         self._consensus = consensus
@@ -40,9 +39,9 @@ class Leadership:
         self._leads = consensus.is_leader
 
     async def confirm(self, timeout_s: float) -> None:
-        """Return when a majority has confirmed that this node has led since before the look.
+        """Wait until a majority confirms that this node has led since before the read.
 
-        Then the look saw everything that was acknowledged. Raises NotLeader, Busy.
+        The read then saw every acknowledged write. Raises NotLeader, Busy.
         """
         consensus = self._consensus
         if self._leads:

@@ -1,4 +1,4 @@
-"""Lookups: the append times and sizes of partitions."""
+"""Lookups of the append times and sizes of partitions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _APPEND_TIMES_KEPT = 1_024  # at most 8 MiB; queue expiry and group lag ask abou
 
 
 class Lookups:
-    """Answers from the catalogue and the views. It reads a body only for a time inside a merged batch."""
+    """Serves lookups from the catalogue and the views.
+
+    It reads a body only for a time inside a merged batch.
+    """
 
     def __init__(self, reader: Reader, views: ViewSet, executor: Executor) -> None:
         self._reader = reader
@@ -106,7 +109,7 @@ class Lookups:
         return await self._reader.look_up(lambda: views.sizes(*place.key, place.partition.start_offset)[0])
 
     def _measure(self, place: Place) -> tuple[service_pb2.PartitionMeasure, list[Located]]:
-        """Return the sizes, the first batch, and the last one unless its last record was taken out."""
+        """Return the sizes, the first batch, and the last one unless its last record was removed."""
         self._reader.check_topic(place)
         measure = service_pb2.PartitionMeasure(partition=place.number)
         views, offset, end = self._views, self._reader.stored_start(place), place.partition.next_offset

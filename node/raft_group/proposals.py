@@ -1,4 +1,4 @@
-"""Proposals: turns operations into a replicated command, and the command's outcome into results."""
+"""Turns operations into a replicated command, and the command's outcome into results."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from quorumlog.raft.base.proposal import Committed, Proposal
 
 PROPOSAL_S: Final = 10.0  # timeout of a proposal that has no caller's deadline
 
-# These operations free disk space, so a full disk still takes them.
+# These operations free disk space, so they are accepted on a full disk.
 _URGENT: Final = frozenset(
     {
         "archive_topic",
@@ -36,9 +36,9 @@ def proposal_of(
     solo: bool = False,
     owner: str = "",
 ) -> Proposal:
-    """Return the proposal of one command; `bodies`: the plain ones of its appends, in order.
+    """Return the proposal of one command. `bodies` are the unencrypted bodies of its appends, in order.
 
-    Raises Refusal (UNSUPPORTED) if the log cannot have it yet; KeyMissing.
+    Raises Refusal (UNSUPPORTED) if the log's feature level does not allow it yet; KeyMissing.
     """
     command = entry_pb2.Command(operations=operations)
     machine = raft_group.machine
@@ -60,7 +60,7 @@ async def run_alone(
     solo: bool = False,
     owner: str = "",
 ) -> tuple[Committed, OperationResult]:
-    """Replicate a command of one operation; `solo` keeps its entry to itself. `owner`: see Call.
+    """Replicate a command of one operation. With `solo` it gets its own entry. `owner`: see Call.
 
     Raises Refusal if the state machine refuses it, raft.errors if replication fails.
     """
@@ -73,7 +73,7 @@ async def run_alone(
 async def run_together(
     raft_group: RaftGroup, operations: Sequence[entry_pb2.Operation], timeout_s: float, owner: str
 ) -> Committed:
-    """Replicate several operations as one command: all of them are carried out, or none.
+    """Replicate several operations as one atomic command.
 
     Raises Refusal if the state machine refuses one, raft.errors if replication fails.
     """

@@ -1,4 +1,4 @@
-"""ReadFitness: the one definition of whether this node is fit to serve reads.
+"""The one definition of whether this node is fit to serve reads.
 
 A node cannot tell from the leader's messages alone how far behind it is: on a slow link, the commit index in
 them is as old as the entries. So it repeats a *probe*: it requests a read index (section 6.4 of the Raft
@@ -45,7 +45,7 @@ class ReadFitness:
         self._changed = Signal()
 
     def start(self) -> None:
-        """Begin to probe. The node has the usual limit to catch up."""
+        """Start probing. The node has the usual time limit to catch up."""
         loop = asyncio.get_running_loop()
         self._current_at_s, self._is_starting = loop.time(), True
         self._tasks = [loop.create_task(self._probe_repeatedly()), loop.create_task(self._watch())]

@@ -1,4 +1,4 @@
-"""Refusal: the exception that carries the reason of a refused request to its caller."""
+"""The exception that carries the reason for a refused request to its caller."""
 
 from __future__ import annotations
 
@@ -21,5 +21,5 @@ class Refusal(Exception):
 
 
 def shutting_down() -> Refusal:
-    """Return the refusal of a node that stops."""
+    """Return the refusal of a node that is shutting down."""
     return Refusal(Reason.SHUTTING_DOWN, "this node is shutting down; retry on another node")

@@ -1,4 +1,4 @@
-"""Tells the topics that nodes create for themselves from user topics with the same names.
+"""Distinguishes internal topics from user topics with the same names.
 
 The first release reserved no names, so a log can contain a user topic named `_audit` or `_later.7`. The name
 alone must never decide that a topic is hidden, protected or deleted. Clients cannot create such topics any

@@ -1,7 +1,7 @@
-"""Waiting for something to change, without polling.
+"""Waiting for a change, without polling.
 
-A waiter notes `count`, looks at the state that interests it, and waits for the count to move on: nothing
-that happens between looking and waiting is missed, because all of it is on one event loop.
+A waiter reads `count`, checks its state, and waits for the count to change. No change between the check and
+the wait is missed, because everything runs on one event loop.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ Serve: TypeAlias = Callable[[], bool]
 
 
 class Signal:
-    """Fired when something changed; wakes everyone who waits, first come, first served."""
+    """Fired when something changes; wakes all waiters in arrival order."""
 
     def __init__(self) -> None:
         self.count = 0
-        self._waiters: dict[asyncio.Future[None], Serve | None] = {}  # in the order in which they came
+        self._waiters: dict[asyncio.Future[None], Serve | None] = {}  # in arrival order
 
     @property
     def is_awaited(self) -> bool:
-        """Is there a waiter now?"""
+        """Whether there is a waiter."""
         return bool(self._waiters)
 
     def fire(self) -> None:
-        """Wake all waiters, except those that are served in their place."""
+        """Wake all waiters, except those whose work can be done without waking them."""
         self.count += 1
         if not self._waiters:
             return
@@ -41,13 +41,13 @@ class Signal:
                 waiter.set_result(None)
 
     async def wait(self, seen: int, timeout_s: float | None = None, serve: Serve | None = None) -> bool:
-        """Return True once `count` differs from `seen`, False when the time is up first."""
+        """Return True once `count` differs from `seen`, or False on timeout."""
         if self.count != seen:
             return True
         waiter = asyncio.get_running_loop().create_future()
         self._waiters[waiter] = serve
         try:
-            if timeout_s is None:  # most wait so: a timeout that never ends is no small part of a wake-up
+            if timeout_s is None:  # the common case: even an infinite timeout adds much to a wake-up's cost
                 await waiter
             else:
                 async with asyncio.timeout(timeout_s):

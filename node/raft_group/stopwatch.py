@@ -1,8 +1,8 @@
-"""Stopwatch: how much time has passed since an entry was appended. It never says more than is true.
+"""The time that has passed since an entry was appended.
 
-Every node notes by its monotonic clock when it applies entries, so neither a step of the wall clocks nor a
-change of the leader affects a wait. Only entries from before this process caught up with the log are measured
-by the log's time, less the forward steps that leaders have recorded since.
+Every node records by its monotonic clock when it applies entries, so neither a wall clock step nor a leader
+change affects a wait. Only entries from before this process caught up with the log are measured by the log's
+time, less the forward steps that leaders have recorded since.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ def monotonic_ms() -> float:
 
 
 class Stopwatch:
-    """See the module."""
+    """Measures the age of entries, and never overestimates it."""
 
     def __init__(self, consensus: Consensus, machine: LogMachine, is_current: Callable[[], bool]) -> None:
         self.apply_times = ApplyTimes()

@@ -1,4 +1,4 @@
-"""Traffic: how much went into and out of each topic at this node, since the node started."""
+"""Traffic into and out of each topic on this node, since the node started."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from quorumlog.storage.view import PartitionKey
 class TopicTraffic:
     """The counters of one topic."""
 
-    bytes_in: int = 0  # bodies applied, those that a start replays included
+    bytes_in: int = 0  # bodies applied, including those replayed at startup
     bytes_out: int = 0  # bodies given to readers
     records_out: int = 0
 
 
 class Traffic:
-    """See the module. It is no part of the replicated state: each node counts for itself.
+    """Traffic counters by topic. They are not replicated: each node keeps its own.
 
     - Deleted topics have no counters: `applied` removes them.
     """
@@ -30,7 +30,7 @@ class Traffic:
 
     @property
     def records_out(self) -> int:
-        """The records given to readers, of all topics that exist."""
+        """The records sent to readers, across all existing topics."""
         return sum([each.records_out for each in self._by_id.values()])
 
     @property

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 
 class TopicChange(NamedTuple):
-    """It carries its entry's stamp and time, so the result does not depend on when a group applies it."""
+    """A change with its entry's stamp and time, so the result does not depend on when a group applies it."""
 
     topic_id: int
     partitions: int  # the new count; 0 for a deleted topic
