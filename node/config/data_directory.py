@@ -4,18 +4,18 @@
     <data>/group-0/manifest   the identity of Raft group 0's log (storage.Log), with log/ beside it
     <data>/group-0/term       term and vote (raft.HardState)
 
-The directory has an id of its own, drawn at random when it is made. A node that lost its disk comes back
-under its old name with another directory id, so that its peers can tell that it forgot its votes.
+The directory gets a random id when it is created. A node that lost its disk returns under its old name with a
+new directory id, so its peers can tell that it has lost its votes.
 
-A copy has the id of its original, and knows less: an old one put back in the place of the directory has
-forgotten the node's later acknowledgements. So `term`, `confirmed` and the last segment say which file they
-are (storage/stamp.py). A served node refuses a copy, until `quorumlog accept-directory` says that it is the
-one and only; a log within a program (embedded) takes it for another log, and gives it an id of its own.
+A copy has the id of its original but may be stale: an old copy that replaces the directory lacks the node's
+later acknowledgements. So `term`, `confirmed` and the last segment record their own file identity
+(storage/stamp.py). A server node refuses a copy until `quorumlog accept-directory` declares it the only one.
+An embedded log treats a copy as a separate log, and gives it a new id.
 
-A directory that lost a part must not look like a new one: the node would vote, and has forgotten its
-acknowledgements. So `node-id`, `manifest` and `term` all carry the directory's id, and `node-id` says
-`files new` only until the other two stand beside it, durably. From then on it says `files complete`, and a
-file that is missing, or is another directory's, is damage (docs/decisions/0011).
+An incomplete directory must not look like a new one, or the node would vote without its acknowledgements. So
+`node-id`, `manifest` and `term` all carry the directory's id, and `node-id` says `files new` only until the
+other two are durable. From then on it says `files complete`, and a file that is missing or belongs to another
+directory is corruption (docs/decisions/0011).
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ FORMAT: Final = 2
 DIRECTORY_ID_BYTES: Final = 16
 NEW: Final = "new"
 COMPLETE: Final = "complete"
-ADOPTED: Final = "adopted"  # a copy: its files may still name the directory that it is a copy of
+ADOPTED: Final = "adopted"  # a copy: its files may still name the original directory
 UNSAID: Final = "unsaid"  # format 1 did not say
 _NAME: Final = "node-id"
 _FORMAT: Final = re.compile(r"quorumlog node directory (\d+)\n")
@@ -76,7 +76,7 @@ class DirectoryCopied(DirectoryRefused):
 
 
 class DirectoryDamaged(DirectoryRefused):
-    """The directory lacks a part, or its identity cannot be read: the node must not take part with it."""
+    """The directory is incomplete, or its identity is unreadable. The node must not run with it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +102,7 @@ class Identity:
 
     @classmethod
     def decode(cls, file: Path, content: bytes) -> Identity:
-        """Read the file's bytes. Raises DirectoryRefused of a newer format, DirectoryDamaged."""
+        """Parse the file's bytes. Raises DirectoryRefused for a newer format, DirectoryDamaged."""
         text = content.decode("utf-8", errors="replace")
         first = _FORMAT.match(text)
         if first is not None and int(first[1]) not in _TEXTS:
@@ -126,7 +126,7 @@ class NodeDirectory:
     path: Path
     identity: Identity
     files: FileSystem
-    copied: str = ""  # why it is a copy; empty: it is none. Known when the hard state is open
+    copied: str = ""  # why it is a copy, or empty; known once the hard state is open
     _state: HardState | None = None
 
     @property
@@ -141,7 +141,7 @@ class NodeDirectory:
 
     @property
     def is_complete(self) -> bool:
-        """Whether all of the group's files were made: then one that is missing was lost."""
+        """Whether all of the group's files were created, so that a missing one was lost."""
         if self.identity.files == UNSAID:  # `term` was made last
             return self.files.exists(self.group / "term")
         return self.identity.files in (COMPLETE, ADOPTED)
@@ -162,7 +162,7 @@ class NodeDirectory:
         *,
         refuse_copies: bool = True,
     ) -> HardState:
-        """Return term and vote, which belong to the open log; with that, a new directory is complete.
+        """Open the term and vote that belong to the open log. This completes a new directory.
 
         `draw` gives random bytes. Raises DirectoryCopied, DirectoryDamaged, raft's DamagedHardState (or
         Forgotten), storage's NoSpace or SyncFailed, OSError.
@@ -188,7 +188,7 @@ class NodeDirectory:
         return state
 
     def accept(self, log: Log) -> None:
-        """Take a copy for the directory itself, with its id: its files say which they are now.
+        """Accept a copy as the original directory: keep its id, and restamp its files.
 
         Raises OSError, storage's NoSpace or SyncFailed.
         """
@@ -199,7 +199,7 @@ class NodeDirectory:
         self.copied = ""
 
     def adopt(self, log: Log, draw: Callable[[int], bytes] = secrets.token_bytes) -> None:
-        """Take a copy for a directory of its own, with another id. Raises OSError, NoSpace or SyncFailed."""
+        """Turn a copy into a separate directory with a new id. Raises OSError, NoSpace or SyncFailed."""
         before = self.directory_id
         self._save(draw(DIRECTORY_ID_BYTES), ADOPTED)
         self._name_files(log)
@@ -223,16 +223,17 @@ def open_directory(
     files: FileSystem | None = None,
     draw: Callable[[int], bytes] = secrets.token_bytes,
 ) -> NodeDirectory:
-    """Return the directory of this node, made if it is new. `draw` gives random bytes.
+    """Open this node's directory, creating it if needed. `draw` returns random bytes.
 
-    Raises DirectoryRefused if it belongs to another, DirectoryDamaged, OSError, storage's SyncFailed.
+    Raises DirectoryRefused if it belongs to another node or cluster, DirectoryDamaged, OSError, storage's
+    SyncFailed.
     """
     files = files or ReservedFiles()
     files.make_directory(path)
     content = read_file(files, path / _NAME)
     if content is None:
         return _create(path, node_id, cluster, files, draw)
-    files.sync_directory(path)  # a process that was killed may have left the name in the cache alone
+    files.sync_directory(path)  # a killed process may have left the name only in the cache
     found = Identity.decode(path / _NAME, content)
     for field, ours, theirs in (("node", node_id, found.node), ("cluster", cluster, found.cluster)):
         if ours != theirs:
@@ -243,7 +244,7 @@ def open_directory(
 
 
 def why_copies_go_unnoticed(path: str | os.PathLike[str]) -> str:
-    """Return why a copy of the directory would not be noticed; empty: it would be."""
+    """Return why a copy of the directory would not be detected; empty if it would be."""
     try:
         descriptor = os.open(path, os.O_RDONLY)
     except OSError as error:
@@ -266,7 +267,7 @@ def _create(
 ) -> NodeDirectory:
     group = path / "group-0"
     if any(files.exists(each) for each in (group, group / MANIFEST_NAME, group / "term")):
-        # Drawing a new id here would let a node forget which data it stands for.
+        # Generating a new id here would let a node forget which data it represents.
         raise DirectoryDamaged(f"{path / _NAME}: missing, though the directory holds data")
     directory = NodeDirectory(path, Identity(node_id, cluster, draw(DIRECTORY_ID_BYTES), NEW), files)
     directory._save(directory.directory_id, NEW)

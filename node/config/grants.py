@@ -1,4 +1,4 @@
-"""Grants: what clients may do, by a table in a file or by the log. Values, and the file's parser.
+"""Access control grants, from a table in a file or from the log, and the file's parser.
 
 [[grant]]
 clients = ["billing", "spiffe://corp/shop"]    # by the names in their certificates
@@ -25,38 +25,38 @@ _FILE_BYTES_MAX = 4 * 1024 * 1024
 _KEYS = ("clients", "roles", "topics", "groups", "producers")
 _OBJECTS: Final = ("topics", "groups", "producers")
 _TOPICS = re.compile(r"[A-Za-z0-9._*-]{1,249}")
-_KNOWN_MAX: Final = 10_000  # clients whose grants are remembered
+_KNOWN_MAX: Final = 10_000  # clients whose grants are cached
 _PATTERNS_MAX: Final = 20_000  # that are remembered
 
 
 class BadTable(ValueError):
-    """The file is no table of grants; the message says where and why."""
+    """The file is not a valid table of grants; the message says where and why."""
 
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Some roles for some topics; `topics` None: for all, and for calls about the whole cluster.
+    """Roles for some topics. If `topics` is None, for all topics and for cluster-wide calls.
 
-    `groups` None: for all consumer groups if the grant is for all topics, else for none. `producers` is the
-    same for names of producers; whoever has a name there may open it after another client.
+    If `groups` is None, the grant covers all consumer groups if it covers all topics, and otherwise none. The
+    same holds for `producers`. A client granted a producer name there may open it after another client.
     """
 
     roles: frozenset[str]
     topics: re.Pattern[str] | None = None
     groups: re.Pattern[str] | None = None
     producers: re.Pattern[str] | None = None
-    source: str = ""  # where it stands, for people
+    source: str = ""  # where it is defined, for display
 
     def covers(self, topic: str) -> bool:
-        """Whether it is given for this topic."""
+        """Return whether the grant covers this topic."""
         return self.topics is None or self.topics.fullmatch(topic) is not None
 
     def covers_group(self, group: str) -> bool:
-        """Whether it is given for this consumer group."""
+        """Return whether the grant covers this consumer group."""
         return self.topics is None if self.groups is None else self.groups.fullmatch(group) is not None
 
     def covers_producer(self, name: str) -> bool:
-        """Whether it is given for this name of a producer."""
+        """Return whether the grant covers this producer name."""
         return self.topics is None if self.producers is None else self.producers.fullmatch(name) is not None
 
 
@@ -64,22 +64,22 @@ EVERYTHING: Final = Grant(frozenset(ROLES), source="no grants are defined, and i
 
 
 class Entry(NamedTuple):
-    """Rights of some clients, as they are written."""
+    """The permissions of some clients, as written."""
 
     clients: Sequence[str]  # patterns
-    roles: frozenset[str]  # of those that are always there
+    roles: frozenset[str]  # of the built-in roles
     rights: entry_pb2.Rights
     source: str
 
     def is_for(self, client: str) -> bool:
-        """Is it for this client?"""
+        """Return whether the entry applies to this client."""
         return any(
             each == client if "*" not in each else pattern((each,)).fullmatch(client) is not None
             for each in self.clients
         )
 
     def grant(self) -> Grant:
-        """Return what can be asked."""
+        """Return the entry as a Grant that can be queried."""
         objects = {key: tuple(getattr(self.rights, key)) for key in _OBJECTS}
         patterns = {key: pattern(texts) for key, texts in objects.items() if texts}
         return Grant(self.roles, **patterns, source=self.source)
@@ -87,7 +87,7 @@ class Entry(NamedTuple):
 
 @dataclass(slots=True)
 class GrantTable:
-    """Grants, each for some clients. Patterns are compiled for the clients that come."""
+    """Grants, each for some clients. Patterns are compiled on demand, per client."""
 
     entries: Sequence[Entry] = ()
     _known: dict[str, Sequence[Grant]] = field(default_factory=dict)
@@ -121,7 +121,7 @@ class GrantTable:
 
 
 def granted(client: Identity, in_file: Sequence[Grant] | None, in_log: GrantTable) -> Sequence[Grant]:
-    """Return what counts for a client. `in_file`: its grants in the node's table; None: there is none."""
+    """Return a client's effective grants. `in_file`: those in the node's table, or None without one."""
     if in_file is None and not in_log.entries and not client.user_version:
         if client.roles:
             return (Grant(client.roles, source="the roles in its certificate"),)
@@ -130,9 +130,9 @@ def granted(client: Identity, in_file: Sequence[Grant] | None, in_log: GrantTabl
 
 
 def why_allowed(grants: Sequence[Grant], client: str, role: str, kind: str, name: str) -> tuple[bool, str]:
-    """Say whether grants allow a client to do something, and why.
+    """Return whether the grants allow a client an action, and why.
 
-    `kind`: "topic", "group", "producer", or empty: the whole cluster.
+    `kind` is "topic", "group", "producer", or empty for the whole cluster.
     """
     of_role = [grant for grant in grants if role in grant.roles]
     for grant in of_role:
@@ -149,12 +149,12 @@ def why_allowed(grants: Sequence[Grant], client: str, role: str, kind: str, name
 
 @lru_cache(_PATTERNS_MAX)
 def pattern(texts: tuple[str, ...]) -> re.Pattern[str]:
-    """Return what matches any of these texts, in which * stands for any characters."""
+    """Return a pattern that matches any of these texts, in which * stands for any characters."""
     return re.compile("|".join(map(_expression, texts)), re.DOTALL)
 
 
 def _expression(text: str) -> str:
-    """Each part between stars is taken where it comes first, for good: so no name takes long to compare."""
+    """Match each part between stars at its first occurrence, without backtracking, so no name is slow."""
     first, *rest = map(re.escape, re.split(r"\*+", text))
     if not rest:
         return first

@@ -1,4 +1,4 @@
-"""KeySource: where a node gets its encryption keys: a file, or the output of a command."""
+"""The sources of a node's encryption keys: a file, or the output of a command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node's configuration: file, environment and flags in, one checked and frozen value out.
+"""Builds a node's validated, frozen configuration from its file, environment and flags.
 
 A flag overrides the environment, which overrides the file, which overrides the default. An unknown or invalid
 setting is a ConfigError that names its source, the key, the expected value and the one found; nothing is
@@ -29,12 +29,12 @@ from quorumlog.proto.text import BadText, read_path, toml_of
 
 CLUSTER_ID_BYTES = 16
 
-# A follower that misses one heartbeat must not stand for election: two must fit into the shortest timeout.
+# A follower that misses one heartbeat must not campaign: two must fit into the shortest timeout.
 _HEARTBEATS_PER_TIMEOUT = 2
 # Smaller segments would hold an entry or two, and cost four files each.
 _SEGMENT_BYTES_MIN = 64 * 1024
 _SEGMENT_BYTES_MAX = 2**31  # positions in a segment are u32; the last entry may reach beyond the limit
-_RETENTION_AGE_S_MIN = 1.0  # it is looked at once a second
+_RETENTION_AGE_S_MIN = 1.0  # it is checked once a second
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
 # The names of the file's sections in --help.
@@ -86,13 +86,13 @@ class KafkaConfig:
 
     @property
     def advertised(self) -> list[str]:
-        """The addresses that clients are told."""
+        """The addresses that are advertised to clients."""
         return [str(each.advertised) for each in self.endpoints]
 
 
 @dataclass(frozen=True, slots=True)
 class RaftConfig:
-    """Times of the consensus, in seconds."""
+    """Raft timings, in seconds."""
 
     election_timeout_s_min: float
     election_timeout_s_max: float
@@ -101,7 +101,7 @@ class RaftConfig:
 
 @dataclass(frozen=True, slots=True)
 class LogConfig:
-    """When a leader begins a new segment, and when it gives up old ones; how they are checked."""
+    """When a leader rolls a new segment and deletes old ones, and how segments are checked."""
 
     segment_bytes: int
     segment_entries: int
@@ -168,7 +168,7 @@ class Config:
     login: Endpoint | None  # None: every client needs a certificate
     kafka: KafkaConfig | None = None  # None: Kafka clients are not served
     external: Address | None = None  # of the client port, from outside the cluster's network
-    # The same as it was written, to be shown.
+    # The settings as they were written, for display.
     settings: tuple[ShownSetting, ...] = field(default=(), compare=False)
 
     @property
@@ -204,7 +204,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def gather(arguments: argparse.Namespace, environment: Mapping[str, str]) -> dict[str, Given]:
-    """Merge the settings of file, environment and flags, the stronger over the weaker. Raises ConfigError."""
+    """Merge the settings of file, environment and flags by precedence. Raises ConfigError."""
     given: dict[str, Given] = {}
     if arguments.config is not None:
         given.update(_from_file(Path(arguments.config)))
@@ -219,7 +219,7 @@ def known(values: Mapping[str, object], source: str) -> dict[str, Given]:
 
 
 def build(given: Mapping[str, Given]) -> Config:
-    """Parse and check every setting. Raises ConfigError for the first that does not fit."""
+    """Parse and check every setting. Raises ConfigError for the first invalid one."""
     return _Builder(given).build()
 
 
@@ -412,19 +412,19 @@ class _Builder:
         return address
 
     def _beside(self, section: str, client_advertised: Address) -> Endpoint | None:
-        """Return the endpoint of a port beside the clients' own, if there is one."""
+        """Return the endpoint of an additional port next to the client port, if there is one."""
         listen = self._optional(f"{section}.listen", Address)
         if listen is None:
             if self._optional(f"{section}.advertised", Address) is not None:
                 raise self._wrong(f"{section}.advertised", f"{section}.listen to be set as well")
             return None
         if listen.is_wildcard and self._optional(f"{section}.advertised", Address) is None:
-            # Who reaches one port most likely reaches the other, and can do without this one.
+            # A client that reaches one port most likely reaches the other, and can do without this one.
             return Endpoint(listen, Address(client_advertised.host, listen.port))
         return Endpoint(listen, self._advertised(section, listen))
 
     def _members(self, node_id: str, peer_listen: Address) -> tuple[dict[str, Address], Address]:
-        """Return the members that a new cluster begins with, and the address of this node among its peers."""
+        """Return the initial members of a new cluster, and this node's peer address."""
         given = self._optional("peers", object)
         if given is None:  # a cluster of one
             own = self._advertised("peer", peer_listen)

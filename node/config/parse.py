@@ -1,7 +1,7 @@
-"""Values that stand in a configuration: durations, sizes, addresses, names. Text in, typed value out.
+"""Parsers for configuration values: durations, sizes, addresses and names.
 
-Each parser takes a value of TOML or the environment (text, or a number if TOML has one) and either returns
-the typed value or raises BadValue, which says what was expected.
+Each parser takes a value from TOML or the environment (text, or a TOML number). It returns the typed value,
+or raises BadValue, which says what was expected.
 """
 
 from __future__ import annotations

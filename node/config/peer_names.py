@@ -1,15 +1,15 @@
-"""PeerNames: `peers = "dns:..."`, the first members of a cluster by the names that the DNS has for them.
+"""`peers = "dns:..."`: the initial members of a cluster, given by their DNS names.
 
     dns:n{1..3}.example:9651       n1 at n1.example:9651, n2 at n2.example:9651, n3 at n3.example:9651
     dns:quorumlog-headless:9651    pods of a StatefulSet: quorumlog-0 at quorumlog-0.quorumlog-headless:9651,
                                    and so on, three of them, if the node that reads it is quorumlog-1
 
-A member's node id is the first label of its name. So every node knows all names before it asks the DNS, which
-only says where a member is at the moment. If the DNS said who the members are, nodes that start while it
-lacks some of them could found two clusters.
+A member's node id is the first label of its name. Every node therefore knows all names without DNS, which
+only supplies a member's current address. If DNS defined the membership, nodes that start while some records
+are missing could bootstrap two clusters.
 
-A node that is not among them joins later. It must not count itself as one of the first: it could found a
-cluster with nodes that do not know it.
+Any other node joins later. It must not count itself as an initial member, or it could bootstrap a cluster
+with nodes that do not know it.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _RANGE: Final = re.compile(rf"([A-Za-z0-9-]*)\{{(\d{{1,9}})\.\.(\d{{1,9}})\}}(?:
 
 @dataclass(frozen=True, slots=True)
 class PeerNames:
-    """The names of the first members: `stem`, a number, `domain`."""
+    """The names of the initial members: `stem`, a number, `domain`."""
 
     stem: str | None  # None: that of the node that reads it
     numbers: tuple[str, ...]  # as text: a range from 01 has leading zeros
@@ -47,7 +47,7 @@ class PeerNames:
         return {stem + number: self._address(stem + number) for number in self.numbers}
 
     def address_of(self, node_id: str) -> Address:
-        """Return the peer address of a node, one of the first or not. Raises BadValue."""
+        """Return the peer address of any node, initial member or not. Raises BadValue."""
         self._stem_of(node_id)
         return self._address(node_id)
 
@@ -63,7 +63,7 @@ class PeerNames:
 
 
 def parse_peers(value: object) -> PeerNames | dict[str, Address]:
-    """Return the first members of a cluster: by name, or peer addresses by node id."""
+    """Return the initial members of a cluster: DNS names, or peer addresses by node id."""
     if isinstance(value, str) and value.startswith(SCHEME):
         return _parse_names(value)
     return parse_members(value)

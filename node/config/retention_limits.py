@@ -1,4 +1,4 @@
-"""RetentionLimits: the limits of the whole log, which the cleaner enforces."""
+"""The limits of the whole log, which the cleaner enforces."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ class RetentionLimits:
 
     size_bytes: int | None = None  # of the newest log files
     age_s: float | None = None
-    # Of the newest log files, for nodes that were away, though nothing in them can be read any more.
+    # Of the newest log files, retained for nodes that were offline even if no record in them is readable.
     replay_bytes: int = REPLAY_BYTES
-    reclaim_within_s: float = DAY_S  # until deleted topics begin to leave the disks
-    clean_undo_s: float = 3_600.0  # so long a compaction can be undone, and the disks keep what it took out
+    reclaim_within_s: float = DAY_S  # until the erasure of deleted topics begins
+    clean_undo_s: float = 3_600.0  # how long a compaction can be undone; what it removed is retained
 
     @property
     def any(self) -> bool:
-        """Does the whole log have a limit?"""
+        """Whether the whole log has a limit."""
         return self.size_bytes is not None or self.age_s is not None
 
     def agreed(self, limits: Mapping[int, int]) -> RetentionLimits:
-        """Return them with what the cluster has set, by entry_pb2.LogLimit."""
+        """Return these limits, overridden by those that the cluster has set (keyed by entry_pb2.LogLimit)."""
         if not limits:
             return self
         seconds = {limit: value / 1000 for limit, value in limits.items()}

@@ -209,6 +209,6 @@ SETTINGS = {setting.key: setting for setting in _TABLE}
 def suggestion(key: str, choices: list[str] | None = None) -> str:
     """Return "; did you mean X?" if `key` is a close misspelling of a valid key, or else an empty string."""
     valid = choices if choices is not None else list(SETTINGS)
-    by_name = [each for each in valid if each.rpartition(".")[2] == key]  # the section was forgotten
+    by_name = [each for each in valid if each.rpartition(".")[2] == key]  # the section was omitted
     found = by_name or difflib.get_close_matches(key, valid, n=1, cutoff=0.85)
     return f"; did you mean {found[0]}?" if found else ""

@@ -1,1 +1,1 @@
-"""What a node says: its log, the last lines of it, and the audit log."""
+"""A node's logging: its log, the most recent lines, and the audit log."""

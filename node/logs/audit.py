@@ -1,4 +1,4 @@
-"""The audit log: who was denied something, and who has changed the cluster. One line each."""
+"""The audit log: one line for each denial and for each change to the cluster."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from quorumlog.node.logs.output import event_time
 
 NAME: Final = "quorumlog.audit"
 FILE_BYTES: Final = 64 << 20
-FILES: Final = 8  # older ones go
+FILES: Final = 8  # older ones are deleted
 
 _logger = logging.getLogger(NAME)
 
@@ -36,13 +36,13 @@ def write_audit_to(path: Path | None) -> None:
 
 
 def add_handler(handler: logging.Handler) -> None:
-    """Give a handler all events, whatever the level of the node's log is."""
+    """Send all events to a handler, regardless of the node's log level."""
     _logger.addHandler(handler)
     _logger.setLevel(logging.INFO)
 
 
 def fields_of(record: logging.LogRecord) -> dict[str, object]:
-    """Return an event as the file and the topic have it."""
+    """Return an event's fields, as written to the file and the topic."""
     fields = getattr(record, "audit", {"event": record.getMessage()})
     return {"time": event_time(record), **fields, **getattr(record, "ids", {})}
 

@@ -1,4 +1,4 @@
-"""The node's log on stderr: as text or JSON lines; what is said again and again becomes one line."""
+"""The node's log on stderr, as text or JSON lines. Repeated messages are folded into one line."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def try_write(stream: TextIO | None, data: bytes, timeout_s: float = STALL_S) ->
 
 
 def event_time(record: logging.LogRecord) -> str:
-    """Return when it was, in UTC."""
+    """Return the event's time, in UTC."""
     return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(record.created))}.{int(record.msecs):03}Z"
 
 
@@ -113,7 +113,7 @@ class _Json(logging.Formatter):
 
 
 class _Folding(logging.StreamHandler[TextIO]):
-    """Says a message once in FOLD_S, and then how often it came meanwhile."""
+    """Logs a message once per FOLD_S, and then how often it was repeated."""
 
     def __init__(self, stream: TextIO, clock: Callable[[], float] = time.monotonic) -> None:
         super().__init__(stream)
@@ -137,7 +137,7 @@ class _Folding(logging.StreamHandler[TextIO]):
             self.handleError(record)
 
     def _end_before(self, moment: float) -> None:
-        """Say how often the messages came again that were said before a moment."""
+        """Log the repeat counts of the messages that were written before this time."""
         while self._said and (said := next(iter(self._said.values()))).since <= moment:
             del self._said[next(iter(self._said))]
             if said.repeats:

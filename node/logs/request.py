@@ -1,8 +1,9 @@
-"""Request: the ids that tie log lines to a call. Fronts begin one for each call; services know nothing of it.
+"""The ids that tie log lines to a call.
 
-The request id is the caller's `x-request-id`, or a new one, and goes to the leader with a forwarded call. The
-trace id comes from `traceparent` in the metadata, or from the first traced batch of the latest message. Both
-are worked out only when they are needed.
+Listeners begin a Request for each call; services do not see it.
+
+The request id is the caller's `x-request-id`, or a new one, and is sent to the leader with a forwarded call.
+The trace id comes from `traceparent` in the metadata, or from the first traced batch of the latest message.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from quorumlog.node.logs.audit import NAME as AUDIT_LOGGER
 from quorumlog.proto.protocol import REQUEST_ID
 
 _TRACEPARENT: Final = "traceparent"
-# Callers choose these values: nothing else of them may reach a log.
+# Callers choose these values, so only text that matches may reach a log.
 _ID: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _PARENT: Final = re.compile(r"00-([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
 _TRACES_TAG: Final = b"\x7a"  # field 15, which clients put first in a message
@@ -33,7 +34,7 @@ _current: ContextVar[Request | None] = ContextVar("request", default=None)
 
 
 class Request:
-    """See the module."""
+    """The request id and trace id of one call, both computed only when needed."""
 
     __slots__ = ("_head", "_metadata", "_number", "_task")
 
@@ -78,7 +79,7 @@ def begin_request(metadata: Iterable[Any] | None = None) -> None:
 
 
 def note_message(message: bytes) -> None:
-    """Tell this task's request of a message from its caller."""
+    """Record a message from the caller in this task's request."""
     if (request := _current.get()) is not None:
         request.received(message)
 

@@ -1,1 +1,1 @@
-"""The other nodes, as this node calls them: channels, routing to the leader, their status."""
+"""Calls to other nodes: channels, routing to the leader, and their status."""

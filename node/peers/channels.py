@@ -19,12 +19,12 @@ MESSAGE_BYTES_MAX = 20 * 1024 * 1024
 # One per member, and some for members that came back under another address.
 _CHANNELS_MAX = 32
 
-# A node takes 1,024 streams of one connection (grpc/listener.py); gRPC lets further ones wait without a word.
-# Half of that leaves room for those that have ended here and not yet there.
+# A node accepts 1,024 streams per connection (grpc/listener.py); gRPC silently queues further ones. Using
+# half leaves a margin for streams that have ended here but not yet there.
 STREAMS_MAX: Final = 512
 
 _OPTIONS = (
-    # Else gRPC lets channels to the same address share a connection, and its bound of streams.
+    # Otherwise gRPC lets channels to the same address share a connection, and its stream limit.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", MESSAGE_BYTES_MAX),
@@ -33,26 +33,26 @@ _OPTIONS = (
     ("grpc.keepalive_time_ms", 1_000),
     ("grpc.keepalive_permit_without_calls", 1),  # a connection can also break while it is idle
     ("grpc.keepalive_timeout_ms", 2_000),  # a busy machine is late at times
-    ("grpc.http2.ping_timeout_ms", 2_000),  # newer versions of gRPC go by this one: a minute by default
+    ("grpc.http2.ping_timeout_ms", 2_000),  # newer gRPC versions use this one: a minute by default
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.initial_reconnect_backoff_ms", 50),
     ("grpc.min_reconnect_backoff_ms", 1_000),  # also the time given to one attempt
     ("grpc.max_reconnect_backoff_ms", 1_000),
-    # A node that has moved has another address under its name; by default gRPC asks every 30 s.
+    # A node that has moved has a new address under its name; by default gRPC resolves every 30 s.
     ("grpc.dns_min_time_between_resolutions_ms", 100),
 )
 
 
-# A channel whose certificate was replaced: a caller may hold it to begin a call; streams may go on.
+# A channel whose certificate was replaced: a caller may hold it to begin a call; streams may continue.
 _IN_HAND_S = 10.0
 _RETIRING_S = 3600.0
 
-# The certificates' generation, and the credentials to show.
+# The certificates' generation, and the credentials to present.
 Credentials: TypeAlias = Callable[[], tuple[int, grpc.ChannelCredentials]]
 
 
 class Lent:
-    """A channel lent for one stream. To be given back once the stream has ended."""
+    """A channel lent for one stream. Give it back once the stream has ended."""
 
     def __init__(self, channel: grpc.aio.Channel, lent: Counter[grpc.aio.Channel]) -> None:
         self.channel = channel
@@ -60,7 +60,7 @@ class Lent:
         lent[channel] += 1
 
     def give_back(self) -> None:
-        """The stream has ended, or does not begin."""
+        """Return the channel after the stream has ended or failed to start."""
         assert self._lent[self.channel] > 0, "it was given back before"
         self._lent[self.channel] -= 1
         if not self._lent[self.channel]:
@@ -68,14 +68,14 @@ class Lent:
 
 
 class Channels:
-    """One channel per address for calls, the least recently used closed beyond a bound.
+    """One channel per address for unary calls. Beyond a limit, the least recently used is closed.
 
-    Streams last, and a connection holds only so many: they go over channels of their own, each lent for a
-    bounded number at a time, so that neither they nor calls ever wait behind them.
+    Streams are long-lived, and a connection carries only a limited number. They use separate channels, each
+    lent to a bounded number of streams, so that neither streams nor calls ever queue after them.
     """
 
     def __init__(self, credentials: Credentials | None = None) -> None:
-        """Without credentials channels speak plain text."""
+        """Without credentials, channels use plaintext."""
         self._credentials = credentials
         self._generation = 0
         self._shown: grpc.ChannelCredentials | None = None
@@ -97,12 +97,12 @@ class Channels:
         return channel
 
     async def ready(self, address: str, timeout_s: float) -> grpc.aio.Channel | None:
-        """Return the channel once it is connected; None: it was not in time, and nothing was sent."""
+        """Return the channel once it is connected, or None on timeout; nothing was sent then."""
         channel = self.to(address)
         return channel if await self._is_ready(channel, timeout_s) else None
 
     async def lend(self, address: str, timeout_s: float) -> Lent | None:
-        """Return a connected channel for a stream; None: it was not in time, and nothing was sent."""
+        """Return a connected channel for a stream, or None on timeout; nothing was sent then."""
         lent = Lent(self._with_room(address), self._lent)
         try:
             is_ready = await self._is_ready(lent.channel, timeout_s)
@@ -125,7 +125,7 @@ class Channels:
         return channels[-1]
 
     def _close_idle(self, address: str) -> None:
-        """Close the channels to an address that no stream goes over: its node may be gone."""
+        """Close an address's channels that carry no stream: its node may be gone."""
         channels = self._for_streams[address]
         for channel in [each for each in channels if not self._lent[each]]:
             channels.remove(channel)
@@ -159,7 +159,7 @@ class Channels:
         return grpc.aio.secure_channel(address, self._shown, options=_OPTIONS)
 
     def _renew(self) -> None:
-        """Let new calls go over new channels once the certificates were replaced; old calls finish."""
+        """Use new channels for new calls once the certificates were replaced; old calls finish."""
         if self._credentials is None:
             return
         generation, shown = self._credentials()

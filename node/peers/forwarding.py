@@ -54,7 +54,7 @@ def decode_caller(claimed: object) -> Identity:
 
 
 def said_by_leader(error: grpc.aio.AioRpcError) -> Refusal | None:
-    """Return the leader's refusal as its services gave it; None if the error is not theirs."""
+    """Return the refusal that the leader's services sent, or None if the error is not theirs."""
     for key, value in error.trailing_metadata() or ():
         if key == error_details.DETAILS_KEY and isinstance(value, bytes):
             unpacked = error_details.unpack(value)
@@ -66,7 +66,7 @@ def said_by_leader(error: grpc.aio.AioRpcError) -> Refusal | None:
 
 
 def silence_of_leader(error: grpc.aio.AioRpcError, address: str) -> Refusal:
-    """Return the refusal if the leader's services said nothing: they may have done the request."""
+    """Return the refusal for a missing response: the leader may have executed the request."""
     if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
         # gRPC's own refusal (too many calls): the request did not reach the services.
         return Refusal(Reason.BUSY, f"the leader at {address}: {error.details()}")

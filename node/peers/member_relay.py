@@ -1,7 +1,7 @@
-"""MemberRelay: passes a request that is meant for one member on to it.
+"""Forwards a request that is meant for one member to that member.
 
 A client behind a published port or a tunnel cannot reach the addresses that nodes advertise. It names the
-member in the request's `node_id`, and asks any node. As with writes, a request is forwarded only once.
+member in the request's `node_id`, and sends it to any node. As with writes, a request is forwarded only once.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from quorumlog.raft.consensus import Consensus
 
 
 class MemberRelay:
-    """See the module."""
+    """Routes requests by their `node_id`."""
 
     def __init__(self, node_id: str, consensus: Consensus, channels: Channels) -> None:
         self._node_id = node_id
@@ -73,7 +73,7 @@ def _timeout_s(call: Call) -> float | None:
 
 @contextmanager
 def _translated(address: str) -> Iterator[None]:
-    """Raise the member's refusal, or BUSY for its silence: these requests may be repeated."""
+    """Raise the member's refusal, or BUSY if it does not respond: these requests are safe to retry."""
     try:
         yield
     except grpc.aio.AioRpcError as error:

@@ -21,7 +21,7 @@ _REDIAL_S = 0.2  # it may be starting
 
 
 async def why_unknown(host: str) -> str:
-    """Return why a name has no address; empty: it has one."""
+    """Return why a name does not resolve; empty if it does."""
     try:
         await asyncio.get_running_loop().getaddrinfo(host, None)
     except socket.gaierror as error:
@@ -54,7 +54,7 @@ async def watch_names(
 
 
 async def why_unreachable(address: str, timeout_s: float) -> str:
-    """Return why no node listens at a peer address; empty: one does. It has that long to begin."""
+    """Return why no node listens at a peer address within the timeout; empty if one does."""
     host, _, port = address.rpartition(":")
     why = "no response"
     try:

@@ -1,7 +1,7 @@
-"""Relays: produce streams on a node that does not lead, passed on to the leader and back.
+"""Relays produce streams between a client and the leader, on a node that does not lead.
 
-The messages go through as they are. When another node takes the lead, the relay ends: the caller opens
-another stream, and finds the new leader.
+Messages pass through unchanged. When the leader changes, the relay ends, and the caller opens another stream
+that reaches the new leader.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class _Relay:
         consensus: Consensus,
         spans: ForwardSpans | None,
     ) -> None:
-        """`spans`: None: none are made."""
+        """If `spans` is None, no spans are created."""
         self.leader_id = consensus.leader_id
         self._consensus = consensus
         self._is_stopped = False
@@ -86,12 +86,12 @@ class _Relay:
     async def run(self) -> None:
         """Pass messages until either side ends.
 
-        Raises the leader's refusal, or one for its silence; an error on the caller's side after the
-        responses to everything that was passed on.
+        Raises the leader's refusal, or a refusal if it does not respond. An error on the caller's side is
+        raised after the responses to all forwarded requests.
         """
         self._sender = asyncio.create_task(self._send())
         try:
-            # gRPC's EOF, which ends the leader's stream, is no bytes.
+            # gRPC's EOF, which ends the leader's stream, is not a bytes object.
             while isinstance(response := await self._leader.read(), bytes):
                 await self._call.write(response)
                 self._answered += 1

@@ -1,10 +1,10 @@
-"""Router: where a write goes, to this node's log or to the leader.
+"""Routes a write to this node's log or to the leader.
 
-- A node that leads does the write. Another hands the request's bytes to the leader over a channel that stays
-  open, marked x-no-forward, so that nodes forward a request once and never in a circle.
-- A write that was surely not applied (the leader has just moved, or there was no connection) is tried again
-  until the deadline, when leadership changes or after a short pause. One that may have been applied never is.
-- Without a leader a write waits for an election's time, then gets NO_LEADER.
+- The leader executes the write. Any other node forwards the request's bytes over a persistent channel, marked
+  x-no-forward, so that a request is forwarded only once and never in a loop.
+- A write that was certainly not applied (the leader just changed, or there was no connection) is retried
+  until the deadline, on a leader change or after a short pause. One that may have been applied never is.
+- Without a leader, a write waits for the duration of an election, then gets NO_LEADER.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Dropped, NotLeader
 from quorumlog.raft.base.status import Role
 
-# Requests that wait here for the leader's response, together: the leader bounds its own queue, not ours.
+# Total of the requests that wait here for the leader's response: the leader bounds only its own queue.
 _FORWARDING_BYTES = 64 * 1024 * 1024
 # Between attempts while this node hears of no change: the other node may know of it first.
 _PAUSE_S = 0.02
-# Then the router looks for the leader again: the old one may have just died. Connecting goes on meanwhile.
+# Then the router looks for the leader again: the old one may have just died. Connecting continues meanwhile.
 _CONNECT_S = 0.1
-# Surely not applied, and another attempt, perhaps at another node, may well succeed within the deadline.
+# Certainly not applied, and a retry, perhaps on another node, may succeed within the deadline.
 _TRY_AGAIN = frozenset((Reason.NOT_LEADER, Reason.NO_LEADER, Reason.DROPPED, Reason.SHUTTING_DOWN))
 
 UnaryCallable: TypeAlias = "grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]"
@@ -48,7 +48,7 @@ class _Route(enum.Enum):
 
 
 class Router:
-    """See the module; the services know it as WriteRouter."""
+    """Executes writes locally or forwards them to the leader; the services know it as WriteRouter."""
 
     def __init__(self, raft_group: RaftGroup, channels: Channels, write_timeout_s: float) -> None:
         self._write_timeout_s = write_timeout_s
@@ -86,7 +86,7 @@ class Router:
                 failure = error
             if not call.may_forward and self._consensus.role is not Role.LEADER:
                 raise failure
-            # Waiting for a leader is worth an election's time; for a known one to take over, the deadline.
+            # Wait one election's time for a leader, and until the deadline for a known one to become ready.
             until = (
                 deadline
                 if self._consensus.leader_id is not None
@@ -129,7 +129,7 @@ class Router:
             await self._changed.wait(seen, min(_PAUSE_S, deadline - loop.time()))
 
     async def _do(self, apply: Apply, left_s: float) -> bytes:
-        """Do it here. A refusal that rests on this node's state is confirmed first; else raises NotLeader."""
+        """Execute the write here. Confirm a refusal that depends on this node's state, or raise NotLeader."""
         leadership = Leadership(self._consensus)
         try:
             return await apply(left_s)

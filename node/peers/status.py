@@ -1,4 +1,4 @@
-"""Statuses: the state of this node and of the others, for the Cluster service, /status and the metrics."""
+"""The status of this node and its peers, for the Cluster service, /status and the metrics."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.raft.base.status import PeerState, Role
 
-_FIGURES_S = 1.0  # a sample for the status page waits so long for a peer
+_FIGURES_S = 1.0  # how long a sample for the status page waits for a peer
 
 
 class Statuses:
-    """See the module; the Cluster service knows it as StatusSource."""
+    """Collects the status of nodes; the Cluster service knows it as StatusSource."""
 
     def __init__(
         self,

@@ -1,1 +1,1 @@
-"""Identity and rights of callers: certificates, grants, permissions."""
+"""Authentication and authorization of callers: certificates, grants, permissions."""

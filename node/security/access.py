@@ -1,13 +1,13 @@
-"""Access: the rights of a request's caller, by its certificate and its grants.
+"""Authorizes a request's caller by its certificate and its grants.
 
-The caller is the client that the certificate of the connection names, or the client that a member names when
-it forwards a request: the leader then judges that client, by its own table.
+The caller is the client that the connection's certificate names, or the client that a member names when it
+forwards a request. The leader then authorizes that client by its own table.
 
-A denied request has done nothing. Each denial is one line of the audit log, and so is each call that changes
+A denied request has no effect. The audit log gets one line for each denial, and for each call that changes
 the cluster.
 
-A service checks the topics, which only it knows, by `Caller.require`, on a stream again and again: a grant
-that is withdrawn, a certificate that expires or a password that changes ends it at its next message.
+Only a service knows a request's topics, so it checks them with `Caller.require`, repeatedly on a stream. A
+revoked grant, an expired certificate or a changed password ends the stream at its next message.
 """
 
 from __future__ import annotations
@@ -59,14 +59,14 @@ PERMISSIONS: Final[dict[str, Permission]] = {
 
 @dataclass(frozen=True, slots=True)
 class Certified:
-    """A client or node that has proved its identity, and until when that counts (seconds since 1970)."""
+    """An authenticated client or node, and when its authentication expires (seconds since 1970)."""
 
     identity: Identity
     expires_s: float
 
 
 class Access:
-    """The rights of one request; the services know it as Caller."""
+    """The permissions of one request; the services know it as Caller."""
 
     __slots__ = ("_certified", "_grants", "_method", "_peer", "_permission", "_via", "identity")
 
@@ -82,7 +82,7 @@ class Access:
         self.identity = forwarded or certified.identity
 
     def admit(self) -> None:
-        """Judge the call by its method alone, and audit it. Raises Refusal."""
+        """Authorize the call by its method alone, and audit it. Raises Refusal."""
         self.check_method()
         if self._permission is not None and self._permission.is_audited:
             self._log("called")

@@ -1,4 +1,4 @@
-"""Attempts: limits how fast passwords can be guessed. No I/O; the clock is an argument.
+"""Limits how fast passwords can be guessed. No I/O; the clock is an argument.
 
 Limits are per source address. A limit per user alone would let anyone lock that user out.
 """
@@ -14,7 +14,7 @@ REMEMBERED_MAX: Final = 20_000
 
 
 class Limit(NamedTuple):
-    """So many failures at once, then one after each pause."""
+    """Allows a burst of failures, then one after each pause."""
 
     burst: int
     pause_s: float
@@ -31,7 +31,7 @@ class Attempts:
         self._forgiven_s: OrderedDict[str, float] = OrderedDict()  # when all failures are; oldest use first
 
     def begin(self, peer: str, user: str, now_s: float) -> bool:
-        """Count an attempt; False: there were too many, and this one may not be made."""
+        """Count an attempt. Return False if there were too many, and this one is not allowed."""
         forgiven_s = {}
         for key, limit in _limits(peer, user).items():
             owed_s = max(0.0, self._forgiven_s.get(key, now_s) - now_s)

@@ -1,8 +1,8 @@
-"""AuditTopic: copies this node's audit events to the topic `_audit`, in the background.
+"""Copies this node's audit events to the topic `_audit`, in the background.
 
-No call waits for it. Events wait in memory until the cluster has taken them, so a crash loses the last ones,
-and a repeated write may store some twice. Denials have a bound of their own: a flood of them cannot push out
-the record of a change. An event `dropped` counts those that did not fit.
+No call waits for it. Events are buffered in memory until the cluster accepts them, so a crash loses the last
+ones, and a retried write may store some twice. Denials have their own limit, so a flood of them cannot
+displace the record of a change. A `dropped` event counts those that did not fit.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from quorumlog.proto.protocol import MIB
 logger = logging.getLogger(__name__)
 
 PAUSE_S: Final = 1.0
-DENIALS_MAX: Final = 100  # that wait, and so in a second
+DENIALS_MAX: Final = 100  # buffered, and therefore per second
 CHANGES_MAX: Final = 2_000
 FIELD_LENGTH_MAX: Final = 2_048
 _BATCH_EVENTS: Final = 50  # of 300 bytes, usually: far below any sensible limits.batch_bytes
@@ -59,7 +59,7 @@ class AuditorCall:
 
 
 class AuditTopic(logging.Handler):
-    """See the module. The node starts and stops it with its fronts."""
+    """Buffers audit events and appends them to the topic. It starts and stops with the node's listeners."""
 
     def __init__(
         self,
@@ -88,10 +88,10 @@ class AuditTopic(logging.Handler):
         self._task = asyncio.create_task(self._run())
 
     def drain(self) -> None:
-        """Go on: calls still arrive."""
+        """Keep running: calls still arrive."""
 
     async def stop(self, grace_s: float) -> None:
-        """Write the last events, if the cluster takes them at once."""
+        """Write the last events, if the cluster accepts them at once."""
         logging.getLogger(audit.NAME).removeHandler(self)
         if self._task is not None:
             self._task.cancel()
@@ -100,7 +100,7 @@ class AuditTopic(logging.Handler):
                 await asyncio.wait_for(self.write(), min(grace_s, PAUSE_S))
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Keep an event for the next write, or count it."""
+        """Buffer an event for the next write, or count it as dropped."""
         is_denial = record.levelno >= logging.WARNING
         if self._counts[is_denial] >= (DENIALS_MAX if is_denial else CHANGES_MAX):
             self._dropped += 1
@@ -108,7 +108,7 @@ class AuditTopic(logging.Handler):
             self._keep(record, is_denial=is_denial)
 
     async def write(self) -> None:
-        """Write the events that wait; if that fails they wait for the next time."""
+        """Write the buffered events. On failure they are kept for the next attempt."""
         if is_user_topic(self._raft_group.machine.topics.named(AUDIT_TOPIC)):
             if not self._has_warned:
                 logger.warning("cannot store audit events: a user topic named %s exists", AUDIT_TOPIC)
@@ -149,7 +149,7 @@ class AuditTopic(logging.Handler):
         self._counts.subtract(is_denial for is_denial, _ in taken)
 
     async def _keep_topic(self) -> None:
-        """The leader creates the topic, and gives it the size of its own configuration."""
+        """On the leader, create the topic and set its size limit from this node's configuration."""
         if not self._raft_group.consensus.is_leader:
             return
         topic = self._raft_group.machine.topics.named(AUDIT_TOPIC)

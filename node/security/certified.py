@@ -1,4 +1,4 @@
-"""Whom a connection's certificate names."""
+"""The identity in a connection's certificate."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _PARSED_MAX = 1024  # one per connected client, and some of the past
 
 
 class Identifier:
-    """Reads the certificates that clients show, each once."""
+    """Parses client certificates, each only once."""
 
     def __init__(self, cluster: str) -> None:
         self._cluster = cluster
         self._read = lru_cache(_PARSED_MAX)(self._parse)
 
     def certified(self, certificate: bytes, peer: str) -> Certified:
-        """Return whom a certificate (DER or PEM) names. Raises Refusal (UNAUTHENTICATED)."""
+        """Return the identity in a certificate (DER or PEM). Raises Refusal (UNAUTHENTICATED)."""
         try:
             return self._read(certificate)
         except (BadIdentity, ValueError) as error:

@@ -1,14 +1,14 @@
-"""The rights of each client: those of the node's table and those in the log, or the roles in its certificate.
+"""Each client's permissions: from the node's table and the log, or from the roles in its certificate.
 
-Where there is a table or a grant in the log, what they do not grant is denied, and roles in certificates do
-not count. Without either a certificate that names roles has those, and one that names none may do everything.
-A user with a password has only its grants, always.
+If there is a table or a grant in the log, anything they do not grant is denied, and roles in certificates are
+ignored. Otherwise a certificate has the roles that it names, or all permissions if it names none. A user with
+a password always has only its grants.
 
-The log's grants are known only when a node has applied what was committed before its start. Until then those
-in its table count, and other clients have to ask another node.
+A node knows the log's grants only once it has applied what was committed before its start. Until then the
+grants in its table apply, and other clients must use another node.
 
-A table that was changed counts a moment later, for streams under way too; one that cannot be read leaves the
-old one in force.
+A changed table takes effect a moment later, also for open streams. An unreadable one leaves the old one in
+force.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ _OF_AUDITOR = (Grant(frozenset((PRODUCE,)), pattern((AUDIT_TOPIC,))),)
 
 
 class Grants:
-    """Who may do what. Called from the event loop, once for every call."""
+    """Looks up the grants of clients. Called from the event loop, once for every call."""
 
     def __init__(self, file: Path | None) -> None:
-        """Raises ConfigError if the file is no table."""
+        """Raises ConfigError if the file is not a valid table."""
         self._file = file
         self._table: GrantTable | None = None
         self._stamp: tuple[int, int, int] | None = None
@@ -51,14 +51,14 @@ class Grants:
                 raise ConfigError("configuration", "authorization.grants", f"{file}: {error}") from error
 
     def follow(self, raft_group: RaftGroup) -> None:
-        """Let the grants in its log count, too."""
+        """Also apply the grants in this log."""
         self._raft_group, self._knows_log = raft_group, False
         # Between two applies a follower is rarely current while single writes keep coming.
         raft_group.consensus.on_applied.append(self._note_known)
 
     @property
     def are_known(self) -> bool:
-        """Does this node know the grants in the log as of its start?"""
+        """Whether this node knows the log's grants as of its start."""
         self._note_known()
         return self._knows_log
 
@@ -90,7 +90,7 @@ class Grants:
         return oldest.verifiers[0].server_key if oldest is not None else b""
 
     def in_file(self, client: Identity) -> Sequence[Grant] | None:
-        """Return those of its grants that this node's table has; None: there is no table."""
+        """Return a client's grants in this node's table, or None if there is no table."""
         self._look()
         return self._table.of(client.name) if self._table is not None else None
 

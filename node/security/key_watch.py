@@ -1,4 +1,4 @@
-"""KeyWatch: keeps this node's encryption keys in step with their source, and with the cluster."""
+"""Keeps this node's encryption keys in sync with their source and with the cluster."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ ROTATE_AT: Final = 1 << 30
 
 
 class KeyWatch:
-    """See the module. A node without keys has one, too: the cluster may use a key."""
+    """Watches the key source and the cluster's key.
+
+    A node without keys has one too: the cluster may use a key.
+    """
 
     def __init__(self, raft_group: RaftGroup, statuses: StatusSource, source: KeySource | None) -> None:
         self._raft_group = raft_group
@@ -78,7 +81,7 @@ class KeyWatch:
             await self._hand_over(key_id)
 
     async def _hand_over(self, key_id: str) -> None:
-        """Let a node with the key lead: this one has to refuse every record."""
+        """Transfer leadership to a node that has the key, because this one must refuse every record."""
         for node in (await self._statuses.gather(_TIMEOUT_S)).nodes:
             member = self._consensus.members.get(node.node_id)
             if key_id in node.key_ids and member is not None and not member.learner:

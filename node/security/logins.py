@@ -1,10 +1,10 @@
-"""Logins: checks passwords and tokens against the verifiers in the log.
+"""Checks passwords and tokens against the verifiers in the log.
 
-- One thread derives keys, so neither the event loop nor more than one core is busy with it.
+- One thread derives keys, so that work uses at most one core and never the event loop.
 - An unknown user costs the same work, counts against the same limits and gets the same refusal as a wrong
   password.
-- gRPC sends the password with every call. The node remembers one success for each connection, and forgets it
-  when another password arrives there. A cache by user would answer guesses that the limits have stopped.
+- gRPC sends the password with every call. The node caches one success per connection, and drops it when
+  another password arrives there. A cache by user would reveal the outcome of rate-limited guesses.
 """
 
 from __future__ import annotations
@@ -50,14 +50,14 @@ class _Login(NamedTuple):
 
 
 class Challenge(NamedTuple):
-    """A SCRAM exchange between its two steps. An unknown user has a verifier that no proof fits."""
+    """A SCRAM exchange between its two steps. An unknown user gets a verifier that no proof matches."""
 
     user: entry_pb2.User | None
     verifier: entry_pb2.ScramVerifier
 
 
 class Logins:
-    """See the module. Called from the event loop."""
+    """Authenticates users by password, token or SCRAM. Called from the event loop."""
 
     def __init__(self, grants: Grants) -> None:
         self._grants = grants
@@ -101,7 +101,7 @@ class Logins:
         )
 
     def close(self) -> None:
-        """Drop the checks that wait, and end the thread."""
+        """Drop the pending checks, and end the thread."""
         for check in self._waiting:
             check.cancel()
         self._thread.shutdown(cancel_futures=True)

@@ -1,8 +1,8 @@
 """A node's certificate: for the peer port, for the client port, and for the calls that it forwards.
 
-All three files are looked at again now and then, and a certificate that was replaced serves every new
-connection; those that are open stay. Files that do not fit, because only one of them has been replaced yet,
-change nothing but the log.
+All three files are checked periodically. A replaced certificate serves every new connection, and open
+connections are kept. Files that do not match, because only one has been replaced so far, are logged and
+otherwise ignored.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _Stamp = tuple[tuple[int, int, int], ...]  # changes when a file is replaced
 
 
 class Unfit(Exception):
-    """The files do not fit a node of this name."""
+    """The files are not valid for a node of this name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ class Certificates:
     # gRPC
 
     def server_credentials(self, *, mutual: bool = True) -> grpc.ServerCredentials:
-        """Return credentials for a gRPC port, which asks every client for a certificate, or none."""
+        """Return credentials for a gRPC port, which requires a certificate from every client or from none."""
         given = first = self.current()
 
         def fetch() -> grpc.ServerCertificateConfiguration | None:
@@ -164,7 +164,7 @@ class Certificates:
     def _check(self, pem: bytes) -> float:
         """Return when the certificate expires, in seconds since 1970.
 
-        Raises Unfit if others would reject it: better now than at each connection.
+        Raises Unfit if others would reject it, to fail now instead of at each connection.
         """
         certificate = _parsed(pem)
         try:

@@ -1,4 +1,4 @@
-"""AppendSpans: batches that clients trace, on the leader that appends them.
+"""The spans of traced batches, on the leader that appends them.
 
     append orders                  from the request to the result
     |- queue                       until the batch is in the leader's log
@@ -6,7 +6,7 @@
     |- replicate n2                until that node has confirmed it, if it did before the result
     `- apply                       from the commit to the result
 
-They are made when the result is there, from the times of the entry: replication knows nothing of spans.
+Spans are created from the entry's times once the result is known: replication knows nothing of spans.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from quorumlog.raft.base.stages import EntryTimes
 
 
 class AppendSpans:
-    """See the module. There is one for each request; it is made when the request comes."""
+    """The spans of one request's batches. It is created when the request arrives."""
 
     def __init__(
         self, tracer: Tracer, node_id: str, parents: Mapping[int, Context], topics: Mapping[int, str]
@@ -36,7 +36,7 @@ class AppendSpans:
         self._began_s = time.monotonic()
 
     async def follow(self, position: int, outcome: Awaitable[Committed]) -> Committed:
-        """Return the outcome of a batch, and make its spans. Raises what `outcome` raises."""
+        """Return the outcome of a batch, and create its spans. Raises what `outcome` raises."""
         try:
             committed = await outcome
         except Exception as error:

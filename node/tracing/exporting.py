@@ -1,4 +1,4 @@
-"""Exporting: sends the spans of this process over OTLP, by the standard environment variables.
+"""Exports this process's spans over OTLP, configured by the standard environment variables.
 
 It is on if OTEL_EXPORTER_OTLP_ENDPOINT or OTEL_EXPORTER_OTLP_TRACES_ENDPOINT is set. OpenTelemetry reads the
 others: the sampler, the service's name, certificates, limits.
@@ -18,25 +18,25 @@ logger = logging.getLogger(__name__)
 
 _ENDPOINTS: Final = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
 _PROTOCOLS: Final = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
-# A node that stops waits this long for a receiver that does not answer.
+# How long a stopping node waits for an unresponsive receiver.
 _LAST_S: Final = 2.0
 
 
 class Exporting:
-    """See the module."""
+    """A running span exporter."""
 
     def __init__(self, provider: TracerProvider) -> None:
         self._provider = provider
 
     def stop(self) -> None:
-        """Send the last spans; give up those that a receiver does not take soon."""
+        """Flush the last spans, and drop those that the receiver does not accept soon."""
         ending = threading.Thread(target=self._provider.shutdown, name="last-spans", daemon=True)
         ending.start()
         ending.join(_LAST_S)
 
 
 def export_spans(node_id: str, environment: Mapping[str, str]) -> Exporting | None:
-    """Begin to send this process's spans, if the environment says where. The log says why it cannot."""
+    """Start exporting spans, if the environment names a receiver. Log why if that fails."""
     endpoint = next((name for name in _ENDPOINTS if environment.get(name)), None)
     is_off = environment.get("OTEL_SDK_DISABLED", "").lower() == "true"
     if endpoint is None or is_off or environment.get("OTEL_TRACES_EXPORTER") == "none":

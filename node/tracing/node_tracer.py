@@ -1,4 +1,4 @@
-"""NodeTracer: makes a node's spans for requests that clients trace."""
+"""A node's spans for requests that clients trace."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ from quorumlog.proto.protocol import SPAN_SCHEMA
 from quorumlog.proto.service_pb2 import BatchTrace, ProduceRequest, RequestTraces, TransactRequest
 
 _PROPAGATOR: Final = TraceContextTextMapPropagator()
-# Of a request's batches: each costs the node about seven spans, whoever asks for them.
+# Traced batches per request: each costs the node about seven spans, and any client can request them.
 _TRACES_MAX: Final = 16
-_PARENT_MAX: Final = 100  # characters: to parse a long one takes very long
+_PARENT_MAX: Final = 100  # characters: parsing a long one is very slow
 _STATE_MAX: Final = 512  # the same; what the W3C asks everyone to pass on
 
 
 class NodeTracer:
-    """See the module. `provider` decides which spans are sampled: by default those of sampled traces."""
+    """Creates a node's spans. `provider` decides which are sampled: by default those of sampled traces."""
 
     def __init__(self, provider: TracerProvider, node_id: str) -> None:
         self._tracer = provider.get_tracer(
@@ -44,7 +44,7 @@ class NodeTracer:
         self._node_id = node_id
 
     def produce(self, request: ProduceRequest) -> AppendSpans | None:
-        """Return what makes the spans of a request on its leader; None: the client traces no batch of it."""
+        """Return the span recorder for a request on its leader, or None if no batch is traced."""
         if not request.traces:
             return None
         batches = request.batches
@@ -52,7 +52,7 @@ class NodeTracer:
         return AppendSpans(self._tracer, self._node_id, parents, {at: batches[at].topic for at in parents})
 
     def transact(self, request: TransactRequest) -> AppendSpans | None:
-        """Return the same for a transaction, which is as one batch."""
+        """Like `produce`, for a transaction, which counts as one batch."""
         if not request.traces:
             return None
         topics = {batch.topic for batch in request.batches}
@@ -60,9 +60,9 @@ class NodeTracer:
         return AppendSpans(self._tracer, self._node_id, parents_in(request.traces), {0: name})
 
     def forward(self, raw: bytes) -> tuple[bytes, list[Span]]:
-        """Begin a span for each traced batch of a request that goes on to the leader.
+        """Start a span for each traced batch of a request that is forwarded to the leader.
 
-        Return the request with these spans in the place of the client's.
+        Return the request with these spans in place of the client's.
         """
         try:
             parents = parents_in(RequestTraces.FromString(raw).traces)
@@ -79,7 +79,7 @@ class NodeTracer:
 
     @contextmanager
     def forwarding(self, method: str, raw: bytes) -> Iterator[bytes]:
-        """Make the block the span of a request that goes on to the leader; give the request to send."""
+        """Wrap the block in the span of a forwarded request, and yield the request to send."""
         if method not in (Method.PRODUCE, Method.TRANSACT):
             yield raw
             return
@@ -95,7 +95,7 @@ class NodeTracer:
                 span.end()
 
     def stream(self, method: str) -> ForwardSpans | None:
-        """Return what makes the spans of a stream that goes on to the leader; None: it appends nothing."""
+        """Return the span recorder for a stream relayed to the leader, or None if it appends nothing."""
         return ForwardSpans(self.forward) if method == Method.PRODUCE_STREAM else None
 
 
@@ -121,14 +121,17 @@ def trace_of(span: Span, batch: int) -> BatchTrace:
 
 
 class ForwardSpans:
-    """Spans of the requests relayed on one stream, answered in order. `forward`: see NodeTracer."""
+    """Spans of the requests relayed on one stream, whose responses are in order.
+
+    `forward`: see NodeTracer.
+    """
 
     def __init__(self, forward: Callable[[bytes], tuple[bytes, Sequence[Span]]]) -> None:
         self._forward = forward
         self._under_way: deque[Sequence[Span]] = deque()  # an item for each request without a response
 
     def begin(self, request: bytes) -> bytes:
-        """Note a request; return it as it goes to the leader."""
+        """Record a request, and return it as it is sent to the leader."""
         spans: Sequence[Span] = ()
         if request.startswith(TRACES_TAG):  # else it is not worth a look at all of its bytes
             request, spans = self._forward(request)
@@ -136,12 +139,12 @@ class ForwardSpans:
         return request
 
     def answered(self) -> None:
-        """The response to the oldest request has come."""
+        """Record the response to the oldest request."""
         for span in self._under_way.popleft():
             span.end()
 
     def end(self) -> None:
-        """No more responses come."""
+        """Record that no more responses will arrive."""
         for spans in self._under_way:
             for span in spans:
                 span.set_status(Status(StatusCode.ERROR, "the stream ended before the response"))
