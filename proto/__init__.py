@@ -1,4 +1,4 @@
-"""The vocabulary on wire and disk: protobuf messages, record batches and entry payloads.
+"""Wire and disk formats: protobuf messages, record batches and entry payloads.
 
 The lowest layer: it imports nothing of ours, does no I/O and keeps no state.
 
@@ -9,8 +9,8 @@ The lowest layer: it imports nothing of ours, does no I/O and keeps no state.
     methods.py     the table of RPC methods
     batch.py       records <-> batch bytes: codecs, checksums, limits
     checksum.py    crc32c and its mask
-    units.py       durations and sizes as people write them
-    text.py        text files as people save them
+    units.py       human-readable durations and sizes
+    text.py        decoding of users' text files
 
 Generated modules are committed; `make proto` writes them and `make check` fails when they are stale.
 """

@@ -2,12 +2,12 @@
 
 A batch is a BatchHeader, which servers read, and a body, which they never do: the producer's bytes are
 stored, travel between peers and reach the consumer unchanged. The body is a BatchBody (columns) under a
-codec; the header's crc32c is of the body as it stands, so it can be verified without unpacking.
+codec; the header's crc32c covers the stored bytes, so it can be verified without decoding.
 A batch of a Kafka producer keeps its own format as encoding 2: see kafka/records.py.
 The archive merges small batches into encoding 3: see storage/archive/merging.py.
 
-    BatchError          the batch cannot be taken as it is
-      BadChecksum         the body was damaged on the way: sending again may help
+    BatchError          the batch cannot be accepted
+      BadChecksum         the body was corrupted in transit: a retry may succeed
       BadBatch            header and body contradict each other, or the encoding is unknown
       BatchTooLarge       a record or a body is above a limit: split it, or raise the limit
 """
@@ -51,7 +51,7 @@ Header: TypeAlias = tuple[str, bytes]
 
 
 class BatchError(ValueError):
-    """The batch cannot be taken as it is."""
+    """The batch cannot be accepted."""
 
 
 class BadChecksum(BatchError):

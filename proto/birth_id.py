@@ -1,7 +1,7 @@
-"""The birth id, which tells a cluster from all others of its name.
+"""The birth id, which distinguishes clusters with the same name.
 
 It is a hash of the first membership entry, which binds node names to random directory ids. In a restored
-cluster it begins with the origin, a hash of the backup, which the nodes know before there is such an entry.
+cluster it begins with the origin, a hash of the backup, which the nodes know before that entry exists.
 """
 
 from __future__ import annotations

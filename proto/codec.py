@@ -10,7 +10,7 @@ from quorumlog.proto.extras import require
 
 
 class BadBody(ValueError):
-    """The bytes are not valid in the codec, or would take more room than they may."""
+    """The bytes are invalid for the codec, or would decompress to more than the size limit."""
 
 
 def load_codec(codec: int) -> None:

@@ -1,4 +1,4 @@
-"""The moment by which a call must have ended, carried from the public call down to each attempt."""
+"""The deadline of a call, passed from the public method down to each attempt."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Deadline:
-    """A moment of a clock that never goes back. All attempts within one call share it."""
+    """A point in time on a monotonic clock. All attempts of one call share it."""
 
     at_s: float
     clock: Callable[[], float] = field(default=time.monotonic, repr=False, compare=False)

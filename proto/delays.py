@@ -1,11 +1,11 @@
-"""Delays: the hidden topic in which the jobs of a queue wait for their time.
+"""Delayed jobs: the hidden topic in which a queue's jobs wait until they are due.
 
-A queue that has delayed jobs owns the topic `_later.<id of its group>`. Partition 0 holds jobs that are
-ready, for this queue alone. Partition k, from 1 on, is a lane: a job waits there for 2^(k-1) seconds, or less
-if it is due before. So the head of a lane is the next one there, whatever waits behind it. At the end of a
-lane a job goes to the longest one that is not too long for what is left.
+A queue with delayed jobs owns the topic `_later.<id of its group>`. Partition 0 holds jobs that are ready,
+for this queue only. Partition k >= 1 is a lane: a job waits there for 2^(k-1) seconds, or less if it is due
+earlier. So the head of a lane always leaves it first. A job then moves to the longest lane that does not
+exceed its remaining delay.
 
-A batch holds one job. Its last timestamp less its first one says how long it still has to wait.
+A batch holds one job. Its last timestamp minus its first timestamp is the remaining delay.
 """
 
 from __future__ import annotations

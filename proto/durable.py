@@ -1,4 +1,4 @@
-"""Durable writes of small files outside a log. Storage has its own, which tests can cut the power to."""
+"""Durable writes of small files outside a log. Storage has its own, for which tests simulate power loss."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@
     +---------+-------------+--------+--------+-- - -
     0         4             4 + s
 
-The bodies stand in the order of the appends in the header, so the place of each is a sum of sizes, and a
+The bodies are in the order of the appends in the header, so each position is a sum of sizes, and a
 reader fetches one without touching the rest. The header is built by concatenation: protobuf merges the
 fields of messages that are written one after another, so each caller's command is serialized once, where
 it arrives, and an entry of many commands is a join of bytes.
@@ -29,7 +29,7 @@ SIZE_BYTES = _SIZE.size
 
 
 class UnknownEntry(Exception):
-    """A newer quorumlog wrote this entry: going on would give another state than the others have."""
+    """A newer quorumlog wrote this entry. Continuing would make this node's state diverge."""
 
     def __str__(self) -> str:
         return f"{super().__str__()}: a newer quorumlog wrote this log; install that version, or a later one"

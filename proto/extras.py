@@ -1,4 +1,4 @@
-"""Packages that only some programs need, and the error that says how to install one that is missing.
+"""Optional dependencies, and the error that explains how to install a missing one.
 
 pyproject.toml has the extras; docs/dependencies.md says what each package is for.
 """
@@ -30,7 +30,7 @@ EXTRAS = {
 
 
 class MissingExtra(ImportError):
-    """A package is not installed that an extra of quorumlog brings; the message says how."""
+    """An optional dependency is missing; the message says how to install it."""
 
 
 def require(extra: str, purpose: str, *modules: str) -> None:

@@ -4,9 +4,9 @@
     quorumlog://<cluster>/client/<name>        a client
     quorumlog://<cluster>/role/<role>          a role of that client, if nodes have no table of grants
 
-`quorumlog certs` writes them, nodes read them. A certificate speaks for one node or one client of one
-cluster; one that contradicts itself is refused. A certificate whose maker knows nothing of these
-URIs stands for a client too, named by its one URI (spiffe://...) or else its common name; never for a node.
+`quorumlog certs` writes them, nodes read them. A certificate identifies one node or one client of one
+cluster; one that contradicts itself is refused. A certificate without these URIs identifies a client,
+never a node. The client's name is then the certificate's single URI (spiffe://...), or else its common name.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Protocol: the facts that clients and nodes share beside the messages, each once.
-
-The keys of gRPC's metadata, the bounds of messages and streams, the default ports.
-"""
+"""Protocol constants shared by clients and nodes: gRPC metadata keys, size limits and default ports."""
 
 from __future__ import annotations
 

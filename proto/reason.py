@@ -1,9 +1,9 @@
-"""Why a node refuses a request: the words of ErrorInfo.reason and Failure.reason, and the status of each.
+"""The reason codes in ErrorInfo.reason and Failure.reason, and the status of each.
 
-A reason is part of the protocol: clients branch on it, so a word keeps its name and its meaning. docs/grpc.md
-says what a caller does about each.
+Reasons are part of the protocol: clients branch on them, so their names and meanings never change.
+docs/grpc.md says how to handle each.
 
-Statuses follow gRPC's own advice: UNAVAILABLE if the same request may succeed soon, FAILED_PRECONDITION if
+Statuses follow gRPC's guidelines: UNAVAILABLE if the same request may succeed soon, FAILED_PRECONDITION if
 the caller must change something first, DEADLINE_EXCEEDED if the outcome is unknown.
 """
 
@@ -32,7 +32,7 @@ class Status(IntEnum):
 
 
 class Reason(StrEnum):
-    """One word for each thing that a caller can do something about."""
+    """Why a request was refused: one code for each condition that a caller can act on."""
 
     status: int
 

@@ -1,7 +1,7 @@
-"""Token: how much of the log a reader must see, as opaque bytes.
+"""Session token: opaque bytes that state how much of the log a reader must see.
 
-Every acknowledgement carries one. A read that gives it as `after` sees that write, on whatever node: a node
-that is behind waits until it has caught up. Callers keep tokens and pass them on; only this module knows
+Every acknowledgement carries one. A read that passes it as `after` sees that write on any node: a lagging
+node waits until it has caught up. Callers keep tokens and pass them on; only this module knows
 what is inside:
 
     +---------+---------------+------------+------------+-- - -
@@ -32,7 +32,7 @@ _UNKNOWN = bytes(BIRTH_ID_BYTES)
 
 
 class BadToken(ValueError):
-    """The bytes or the text are not a token, or two tokens are of different clusters."""
+    """The bytes or text are not a token, or two tokens belong to different clusters."""
 
 
 class Token(bytes):

@@ -1,4 +1,6 @@
-"""Active segment: the last one, which is appended to, synced and cut."""
+"""The active segment: the last segment of the log, and the only one that is appended to, synced or
+truncated.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +19,11 @@ from quorumlog.storage.watermark import Watermark
 
 
 class ActiveSegment(Segment):
-    """The segment at the log's end.
+    """The segment at the end of the log.
 
-    - An entry is published (in the index) only after its bytes are in the file.
-    - The watermark never exceeds what an fdatasync has proved.
-    - Nothing here counts as durable before the segment before says on disk that this one follows.
+    - An entry is published in the index only after its bytes are in the file.
+    - The watermark never exceeds what an fdatasync has made durable.
+    - Nothing counts as durable until the previous segment is marked FOLLOWED on disk.
     """
 
     def __init__(

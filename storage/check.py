@@ -1,13 +1,13 @@
-"""Check: reads a sealed file from its first byte to its last, and compares it with its neighbours.
+"""Verifies a whole sealed file, and its consistency with the adjacent segments.
 
-    .log     header page, both sums of every frame, indexes, terms, the chain from the segment before to the
-             one after, the size: a file that passes is the one that was written, but for the synced slots
-    .index   byte for byte as the log file, which has passed, requires
-    .view    header, directory, every partition's tables, their places, the size
-    .state   header, state, size
+    .log     header page, both checksums of every frame, indexes, terms, the hash chain across the adjacent
+             segments, size: a file that passes is the one that was written, except for the synced slots
+    .index   must match the verified log file byte for byte
+    .view    header, directory, every partition's tables and their positions, size
+    .state   header, snapshot, size
 
-Each check is an iterator: it reads a little, yields its cost and waits to be asked for more, so that
-it can be done beside other work. It reads with pread: an I/O error is damage, not the end of the process.
+Each check is an iterator that reads a small amount per step and yields its cost, so it can be interleaved
+with other work. It uses pread, so an I/O error is reported as corruption and does not kill the process.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ _STAMP_BYTES = STAMP_BYTES + 4
 
 @dataclass(frozen=True, slots=True)
 class Neighbours:
-    """The place of a sealed segment in its log, according to the segments beside it."""
+    """The position of a sealed segment in its log, according to the adjacent segments."""
 
     base: int
     next_base: int
@@ -72,7 +72,7 @@ class Neighbours:
 
 
 class Source:
-    """A file that a check reads. An I/O error counts as damage."""
+    """A file that a check reads. An I/O error counts as corruption."""
 
     def __init__(self, file: File, name: str) -> None:
         self.file = file
@@ -105,7 +105,7 @@ class Source:
 
 
 class LogCheck:
-    """The check of one log file. Iterate over `steps`, which raises Damaged; then the rest is known.
+    """Verifies one log file. Iterate over `steps`, which may raise Damaged, before reading the results.
 
     - All bytes below `verified` have passed every check that the file alone allows.
     """
@@ -259,9 +259,9 @@ class LogCheck:
 
 
 class FileCheck:
-    """The check of one sealed file, of whatever kind, that goes on as far as it is asked to.
+    """Verifies one sealed file of any kind, incrementally.
 
-    `log` is the check of a log file, for its final sums.
+    For a log file, `log` is the LogCheck, which provides the final checksums.
     """
 
     def __init__(self, source: Source, steps: Steps, log: LogCheck | None = None) -> None:

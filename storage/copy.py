@@ -1,7 +1,7 @@
-"""Copy: a sealed file on its way into the place of a damaged one.
+"""Replaces a corrupt sealed file with a copy.
 
-It grows under another name (`<name>.copy.tmp`, which opening a log removes), is checked there, made durable,
-and then renamed: whenever the power goes, the file of the name is the damaged one or the good one.
+The copy is written to `<name>.copy.tmp`, verified, synced and renamed, so a power loss leaves either the
+corrupt file or the good one. Opening a log deletes leftover temporary files.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from quorumlog.storage.watermark import write_stamp
 
 
 class Copy:
-    """`write`, `sync` and `discard` may be called in any one thread; `rename` belongs to the log's."""
+    """A copy in progress. Any one thread may `write`, `sync` and `discard`; only the log's may `rename`."""
 
     def __init__(self, directory: SegmentDirectory, file: SealedFile) -> None:
         """Begin an empty one, in place of an earlier attempt's. Raises NoSpace or SyncFailed."""

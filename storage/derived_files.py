@@ -1,4 +1,4 @@
-"""Derived files: the views and states of a log's segments, which can be made again by replaying it."""
+"""Derived files: the offset indexes and snapshots of segments, which replaying the log can rebuild."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from quorumlog.storage.state import StateFile, decode_state, encode_state
 
 
 class DerivedFiles:
-    """Which views and states there are, and how they come and go.
+    """Tracks, writes and deletes offset indexes and snapshots.
 
-    - They hold committed entries only, so no truncation ever touches one.
-    - A state is written only when the views of all segments before it are durable: a start from it would
-      never make them.
+    - They cover committed entries only, so truncation never affects them.
+    - A snapshot is written only after the offset indexes of all earlier segments are durable, because a start
+      from that snapshot would never rebuild them.
     """
 
     def __init__(self, directory: SegmentDirectory, views: set[int], states: set[int]) -> None:

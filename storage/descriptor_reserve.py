@@ -1,8 +1,8 @@
-"""A file system that keeps working when the rest of the process has used up its file descriptors.
+"""A reserve of file descriptors for storage.
 
-It holds spare descriptors, and closes one when an open fails. Another thread can take the freed descriptor
-first, so an open can still fail. Callers retry that later. They cannot retry the sync of a directory after
-a rename, so directories stay open.
+One spare descriptor is closed when an open fails. Another thread can take the freed descriptor first, so the
+open can still fail, and callers retry it later. They cannot retry the sync of a directory after a rename, so
+directories stay open.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ class _ReservedFile(OsFile):
 
 
 class ReservedFiles(OsFiles):
-    """See the module."""
+    """A file system that keeps working when the rest of the process has exhausted its file descriptors."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,7 +1,7 @@
-"""Drop: removes old segments for retention. The manifest moves the log's start, then the files before it go.
+"""Deletes old segments for retention, in two phases.
 
-record   the manifest names the new start: a crash from here on ends with the files before it gone
-remove   unlink oldest first, then sync the directory
+record   write the new log start to the manifest: from here on, crash recovery completes the deletion
+remove   unlink the files, oldest first, then sync the directory
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from quorumlog.storage.segment_directory import SegmentDirectory
 
 
 class Drop:
-    """Some segments on their way out. Log.begin_drop makes it; Log.forget comes between its two halves."""
+    """A deletion of segments, created by Log.begin_drop. Call Log.forget between its two phases."""
 
     def __init__(
         self,

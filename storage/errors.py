@@ -1,17 +1,17 @@
 """Errors of storage, by what the caller can do.
 
     StorageError
-      NoSpace          the disk is full or no file can be opened; nothing was changed: try again later
+      NoSpace          the disk is full or no file can be opened; nothing was changed: retry later
       OutOfLog         the entry is not here: dropped by retention, truncated, or not yet appended
-      NotHere          an archive file is on its way from another node
+      NotHere          an archive file has not yet been copied from another node
       KeyMissing       a batch needs an encryption key that is not here
       NotAuthentic     an encrypted batch was altered, checksums included
       Damaged          a checksum or a structure is wrong; the file is fenced: fetch it from a peer
-        StateLost        the log begins later than entry 1, and no state is left to apply it to
-        Unreadable       the file cannot be opened now; it is not fenced: try again later
+        StateLost        the log begins later than entry 1, and no snapshot covers the earlier entries
+        Unreadable       the file cannot be opened now; it is not fenced: retry later
       SyncFailed       the content of the disk is unknown: end the process, never retry
-        DirectoryGone    the log's directory was deleted or moved: writes reach no file that stays
-      CannotOpen       the directory is not for us; nothing was changed
+        DirectoryGone    the log's directory was deleted or moved: writes would be lost
+      CannotOpen       this log cannot use the directory; nothing was changed
         Locked           another process has it open
         WrongIdentity    it belongs to another cluster or group
         UnknownVersion   a newer quorumlog wrote it
@@ -41,11 +41,11 @@ class OutOfLog(StorageError):
 
 
 class NotHere(StorageError):
-    """A file that other nodes have has not arrived here yet."""
+    """A file has not yet been copied from another node."""
 
 
 class Damaged(StorageError):
-    """Bytes that were durable once have changed. They are never truncated and never served."""
+    """Durable data is corrupt. It is never truncated and never served."""
 
     def __init__(self, file: str, position: int, entry: int | None, reason: str) -> None:
         where = f"{file}, position {position}" + ("" if entry is None else f", entry {entry}")
@@ -57,7 +57,7 @@ class Damaged(StorageError):
 
 
 class StateLost(Damaged):
-    """Entries before the log's first one were dropped, and no state that covers them can be read."""
+    """Entries before the start of the log were deleted, and no snapshot that covers them is readable."""
 
 
 class Unreadable(Damaged):
@@ -72,7 +72,7 @@ class SyncFailed(StorageError):
 
 
 class DirectoryGone(SyncFailed):
-    """The directory is not where it was opened, or the last segment's file has no name any more."""
+    """The directory was moved or deleted, or the last segment's file was unlinked."""
 
 
 class CannotOpen(StorageError):
@@ -92,11 +92,11 @@ class UnknownVersion(CannotOpen):
 
 
 class KeyMissing(StorageError):
-    """A batch needs an encryption key that is not here. Nothing is damaged."""
+    """A batch needs an encryption key that this node lacks. No data is corrupt."""
 
     def __init__(self, key_id: int) -> None:
         super().__init__(f"encryption key {key_id:08x} is missing")
 
 
 class NotAuthentic(StorageError):
-    """An encrypted body has the right checksum, but its key does not confirm it."""
+    """An encrypted body has a valid checksum but fails authentication."""

@@ -1,8 +1,8 @@
-"""Fences: the damaged sealed files. The log does not serve them until they are repaired.
+"""Fences: a quarantine for corrupt sealed files, which the log does not serve until they are repaired.
 
-A fence covers a whole log file: one bad frame says that the disk spoils this file, and a peer can send a copy
-that is good from end to end. A fenced index or state is ignored, and a fenced view is not opened. A fence
-never truncates or deletes anything.
+A fence covers a whole log file: one bad frame makes the entire file suspect, and a peer can send an intact
+copy. A fenced index or snapshot is ignored, and a fenced offset index is not opened. A fence never truncates
+or deletes anything.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _NAME = re.compile(r"([0-9]{20})\.(log|index|view|state|data)")
 
 
 class SealedFile(NamedTuple):
-    """One file of a segment that is not written to any more, or an archive file."""
+    """A file of a sealed segment, or an archive file."""
 
     base: int  # of an archive file its sum
     suffix: str  # "log", "index", "view" or "state"; "data": an archive file
@@ -40,10 +40,10 @@ class SealedFile(NamedTuple):
 
 
 class Fences:
-    """The damage found so far, and the files that it fences. Any thread may use it; asking takes no lock.
+    """The corruption found so far and the quarantined files. Thread-safe; queries take no lock.
 
-    - `damage` lists each damaged place once, up to a bound.
-    - Only sealed files are fenced. The log itself handles damage in the others.
+    - `damage` lists each corrupt location once, up to a limit.
+    - Only sealed files are fenced. The log itself handles corruption in the others.
     """
 
     def __init__(self, damage: list[Damaged], is_sealed: Callable[[SealedFile], bool]) -> None:

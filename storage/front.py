@@ -1,8 +1,8 @@
-"""Front: older segments on their way to the beginning of a log.
+"""Backfill: adds older segments at the start of a log.
 
-A new node begins with a state near the log's end, and gets the segments before it as files, the newest first.
-They stand in the directory under their own names and belong to the log only when the manifest says so: a
-crash before that ends with them removed, as files that retention has left behind.
+A new node starts from a snapshot near the end of the log, and receives the earlier segments as files, newest
+first. They are stored under their final names, but belong to the log only once the manifest includes them.
+After a crash before that, they are deleted like files left over from retention.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from quorumlog.storage.segment_header import SegmentHeader
 
 
 class _LogCopy(Copy):
-    """The copy of a log file. Network, check and disk work at the same time, so `write` may raise Damaged."""
+    """A copy of a log file. Transfer, verification and disk writes overlap, so `write` may raise Damaged."""
 
     def __init__(
         self, directory: SegmentDirectory, file: SealedFile, identity: LogIdentity, neighbours: Neighbours
@@ -47,10 +47,10 @@ class _LogCopy(Copy):
 
 
 class Front:
-    """See the module. Log.begin_front makes it, Log.join takes it in.
+    """The segments of a backfill. Log.begin_front creates it, and Log.join adds the segments to the log.
 
-    - Each segment ends where the next one begins, by the chain over all entries since the first.
-    - A log begins with a state, or with entry 1: until there is one, `is_whole` is False.
+    - Each segment ends where the next begins, as verified by the hash chain over all entries.
+    - A log starts with a snapshot or with entry 1. Until one of them is present, `is_whole` is False.
     """
 
     def __init__(self, directory: SegmentDirectory, identity: LogIdentity, first: SegmentHeader) -> None:

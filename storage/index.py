@@ -1,12 +1,11 @@
-"""Index: the position of each entry in one segment. Fixed-width slots, so a lookup is arithmetic.
+"""Index: the position of each entry in one segment. Slots have a fixed width, so a lookup is arithmetic.
 
-It holds nothing that the log file does not. While its segment is active, the file on disk only reserves space
-(except after a clean stop); once sealed, it is believed only if its sums match and its chain is the one
-that the next segment begins with. So an old index that a power loss brought back is never taken for the
-right one; a scan of the log makes a new one.
+It is derived from the log file. While the segment is active, the index file only reserves space (except after
+a clean stop). A sealed index is trusted only if its checksums are valid and its chain matches the start of
+the next segment. So a stale index that reappears after a power loss is rejected, and rebuilt by a log scan.
 
-The slots are a copy in memory, not a map of the file. A slot has no checksum of its own, and Raft decides by
-its term and truncates at its position: a map would pass later corruption of the file on to both.
+The slots are copied into memory, not memory-mapped. A slot has no checksum of its own, and Raft relies on its
+term and truncates at its position: a mapping would expose both to later corruption of the file.
 """
 
 from __future__ import annotations

@@ -1,14 +1,14 @@
-"""Installation: a state and an empty segment replace everything in a log's directory.
+"""Snapshot installation: a snapshot and an empty segment replace the contents of a log's directory.
 
-A follower that lacks entries which no node keeps any more starts again from the state of a leader. The old
-log and the new one never mix, whenever the power goes:
+A follower that lacks entries which no node retains restarts from the leader's snapshot. A power loss never
+leaves a mix of the old and the new log:
 
-    prepare   state, log and index of the new segment under temporary names, synced: a crash removes them
-    decide    the manifest, flagged INSTALLING, by one rename: from here on a crash finishes the install
-    finish    unlink everything else, sync -> temporary names become real ones, sync -> manifest, unflagged
+    prepare   write and sync the new snapshot, log and index under temporary names: a crash discards them
+    decide    replace the manifest, flagged INSTALLING, in one rename: from here on, recovery completes it
+    finish    unlink everything else, sync -> rename the temporary files, sync -> clear the manifest's flag
 
-A new file loses its temporary name only when all old files are durably gone. So in a flagged directory a file
-with the new base's name is the new file if its temporary name does not exist.
+New files are renamed only after the deletion of all old files is durable. So in a flagged directory, a file
+named after the new base is the new file if its temporary name does not exist.
 """
 
 from __future__ import annotations
@@ -33,10 +33,11 @@ def temporary_name(suffix: str) -> str:
 
 
 class Installation:
-    """One install. Log.begin_install makes it; Log.switch_to and Log.end_install go with its two halves.
+    """One installation, created by Log.begin_install. Log.switch_to and Log.end_install accompany its two
+    phases.
 
-    - Until `prepare` returns, the directory is that of the old log; afterwards that of the new one.
-    - Between the two halves nothing else writes to the directory, but for the spare's own names.
+    - The directory holds the old log until `prepare` returns, and the new log afterwards.
+    - Between the two phases nothing else writes to the directory, except to the spare files.
     """
 
     def __init__(

@@ -6,7 +6,7 @@
     +--------+-------+-------------------------+------+
 
 The size and checksum in a batch's row describe these bytes, so replication, scrub and repair need no key. The
-inner checksum is the producer's: the consumer gets it back, and so checks the whole way.
+inner checksum is the producer's: the consumer receives it, so verification is end-to-end.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class BadKeys(ValueError):
 
 
 class Keyring:
-    """Keys by id, in the order of their source. It never changes, and any thread may use it."""
+    """Keys by id, in the order of their source. Immutable and thread-safe."""
 
     def __init__(self, keys: Iterable[bytes] = ()) -> None:
         """Raises BadKeys, MissingExtra."""

@@ -1,4 +1,4 @@
-"""Options of a log: sizes that are this node's own."""
+"""Node-local options of a log."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ MIB = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class LogOptions:
-    """Sizes of this node's own; replicas may differ in them."""
+    """Size settings of this node; they may differ between replicas."""
 
     segment_bytes: int = 64 * MIB  # a leader starts a new segment rather than exceed it
     segment_entries: int = 100_000  # bounds the replay at start and the size of a view

@@ -1,7 +1,7 @@
-"""LogReader: reads a log's entries by raft index, in any thread, while the log grows.
+"""LogReader: reads a log's entries by raft index, from any thread, while the log grows.
 
-Reading takes no lock. The log replaces the objects that a reader needs (the last segment, the bases) and
-never changes them in place. A file stays open as long as a reader holds it.
+Reads take no lock. The log replaces the objects that readers use (the last segment, the bases) and never
+mutates them. A file stays open as long as a reader holds it.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ from quorumlog.storage.view_set import ViewSet
 
 
 class LogReader:
-    """The content of a log, for readers. LogWriter and Log add the changes.
+    """Read access to a log. LogWriter and Log add the write operations.
 
-    - Entries are `first_index` to `last_index` without gaps; each continues the chain of the one before.
-    - A reader gets verified bytes only. `damage` remembers every damaged place that it finds.
+    - Entries run from `first_index` to `last_index` without gaps; each continues the previous entry's chain.
+    - Reads return only verified bytes. `damage` records every corrupt location that they find.
     """
 
     def __init__(

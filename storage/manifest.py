@@ -1,7 +1,7 @@
-"""Manifest: the identity and the start of a log. One small file, always replaced whole.
+"""Manifest: a small file with the identity and the start of a log, always replaced as a whole.
 
-It names the directory that it belongs to, as `node-id` and `term` do: one of them beside another directory's,
-or without the others, is damage and not a new beginning (docs/decisions/0011).
+Like `node-id` and `term`, it names the directory that it belongs to. If one of these files comes from another
+directory, or exists without the others, that is corruption and not a fresh start (docs/decisions/0011).
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ NO_DIRECTORY = bytes(DIRECTORY_ID_BYTES)  # of a manifest that names none
 
 @dataclass(frozen=True, slots=True)
 class LogIdentity:
-    """Which log a directory holds. The cluster id is 16 bytes; the group is always 0 so far.
+    """Identifies a log. The cluster id is 16 bytes; the group is currently always 0.
 
-    `directory_id`: of the node's directory that the log must belong to; empty: any.
+    `directory_id`: the node directory that the log must belong to; empty accepts any.
     """
 
     cluster_id: bytes
@@ -48,7 +48,7 @@ class LogIdentity:
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """The first kept segment, and the entry before it (index `first_base - 1`), which is not kept."""
+    """The first retained segment, and the entry before it (index `first_base - 1`), which is not retained."""
 
     first_base: int
     first_ordinal: int

@@ -1,8 +1,8 @@
-"""Opening a group's directory: lock, manifest, the files' names, the last segment. In this order.
+"""Opens a group's directory. The order is: lock, manifest, file names, last segment.
 
-The time depends on the last two segments only. Of the others, opening looks at the names and counts them:
-every segment's header says how many came before it. A lost last segment is noticed, too: the slots of the one
-before say that another follows.
+The time depends only on the last two segments. The others are only counted by name, and each segment's header
+records how many preceded it. A lost last segment is also detected, because its predecessor is marked
+FOLLOWED.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""PendingSync: one fdatasync under way, in any thread, and the entries that it makes durable."""
+"""PendingSync: one in-flight fdatasync, in any thread, and the entries that it makes durable."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from quorumlog.storage.errors import SyncFailed
 
 
 class PendingSync:
-    """Made by Log.begin_sync, run in a worker thread, handed back to Log.finish_sync.
+    """Created by Log.begin_sync, run in a worker thread, and passed to Log.finish_sync.
 
-    - `target` and `position` were appended before the sync began. A truncation lowers them, in the log's
-      thread: the sync then proves only the unchanged prefix.
+    - `target` and `position` were appended before the sync began. A truncation lowers them in the log's
+      thread, and the sync then covers only the unchanged prefix.
     """
 
     def __init__(self, segment: ActiveSegment, target: int, position: int) -> None:

@@ -21,7 +21,7 @@ _NOT_KNOWN: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, er
 
 
 class Platform(Protocol):
-    """See storage.files.File for what each call promises."""
+    """The platform-specific file operations. storage.files.File specifies each of them."""
 
     def fdatasync(self, descriptor: int) -> None:
         """Make the bytes durable, and the size if the bytes need it."""
@@ -46,7 +46,7 @@ class Platform(Protocol):
 
 
 class Linux:
-    """The kernel's own calls."""
+    """Uses the native Linux system calls."""
 
     def fdatasync(self, descriptor: int) -> None:
         """See Platform."""
@@ -88,7 +88,7 @@ class Linux:
 
 
 class PlainPosix:
-    """The calls of every POSIX system, and F_FULLFSYNC if there is one."""
+    """Uses portable POSIX calls, and F_FULLFSYNC if available."""
 
     def __init__(self) -> None:
         self._full_sync: int | None = getattr(fcntl, "F_FULLFSYNC", None)

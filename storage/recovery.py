@@ -1,12 +1,11 @@
-"""Recovery: opening the last segment, the only one that a crash can have torn.
+"""Recovery: opens the last segment, the only one that a crash can leave torn.
 
-After a power loss its unsynced pages may be there or not, in any combination, so a bad frame with good
-ones behind it is normal above the watermark, and the log ends before it. Below the watermark, or at or
-below the entries that a state file covers, the same is damage: nothing is cut, and the log takes no appends.
+After a power loss, any subset of its unsynced pages may be present. Above the watermark, a bad frame followed
+by good ones is therefore normal, and the log ends before it. Below the watermark, or among the entries that a
+snapshot covers, a bad frame is corruption: nothing is truncated, and the log rejects appends.
 
-A killed process leaves data in the page cache that is not on the disk, and after a failed fsync the cache
-holds data that will never get there. So recovery syncs the file and drops it from the cache before the scan:
-it sees the data on the disk.
+A killed process leaves data in the page cache that is not on disk, and after a failed fsync the cache holds
+data that will never be written. So recovery syncs the file and evicts it from the cache before the scan.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ class Recovery:
 
 
 class LastSegment:
-    """Opens the last segment of a directory and brings it into the state that an append needs."""
+    """Opens the last segment of a directory and prepares it for appends."""
 
     def __init__(
         self,

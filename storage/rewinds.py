@@ -1,8 +1,8 @@
-"""Rewinds: the entries that set the log's time back, and what they mean for the append times before them.
+"""Rewinds: entries that set the log's clock back, and their effect on earlier append times.
 
-Files never change, so a batch keeps the time that it was stored with. It is read with the time of the next
-rewind if that is earlier. A batch was appended before that rewind, so it never appears older than it is, and
-append times as they are read never fall.
+Files are immutable, so a batch keeps its stored time. Reads report the time of the next rewind if that is
+earlier. The batch was appended before that rewind, so it never appears older than it is, and reported append
+times never decrease.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Scan: reading a segment's frames from the first to the last whole one, which tells where the log ends."""
+"""Scan: reads a segment's frames up to the last complete one, to find the end of the log."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ WINDOW_BYTES = 1024 * 1024
 
 @dataclass(slots=True)
 class ScanResult:
-    """The result of a scan. All bytes below `end` are frames that continue each other."""
+    """The result of a scan. All bytes below `end` are valid, consecutive frames."""
 
     end: int  # position after the last of them
     last_term: int
@@ -27,7 +27,7 @@ class ScanResult:
 
 
 class Window:
-    """A stretch of a file in memory that moves forward with the reader."""
+    """A buffered range of a file that advances with the reader."""
 
     def __init__(self, file: File, size: int) -> None:
         self._file = file

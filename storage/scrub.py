@@ -1,7 +1,7 @@
-"""Scrub: reads all sealed files of a log in small steps, and finds damage before a reader needs the data.
+"""Scrub: reads all sealed files of a log in small steps, to detect corruption before the data is needed.
 
-It reads from the disk, not from the page cache, and reports damage to the log, which fences the file.
-Segments may be sealed, dropped, truncated or repaired meanwhile: the scrub skips files that are gone.
+It bypasses the page cache and reports corruption to the log, which quarantines the file. Segments may be
+sealed, deleted, truncated or repaired concurrently: the scrub skips files that no longer exist.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from quorumlog.storage.log_reader import LogReader
 
 
 class ScrubPosition(NamedTuple):
-    """The last archive file or segment that a walk has finished. Positions ascend during a walk."""
+    """The last archive file or segment that a pass has finished. Positions ascend during a pass."""
 
     stage: int
     number: int  # an archive file's sum, or a segment's base
@@ -33,7 +33,7 @@ END: Final = ScrubPosition(3, 0)
 
 @dataclass(frozen=True, slots=True)
 class ScrubProgress:
-    """How far a walk has come."""
+    """The progress of a pass."""
 
     base: int  # of the segment that is being read; 0: it has not begun
     bytes_done: int  # of log files
@@ -42,9 +42,9 @@ class ScrubProgress:
 
 
 class Scrub:
-    """One walk over the files that exist at its first step: the archive, then the segments, oldest first.
+    """One pass over the files that exist at its first step: the archive, then the segments, oldest first.
 
-    `step` is called in one thread, whichever; `progress` and `is_done` in any.
+    Call `step` from a single thread; `progress` and `is_done` may be used from any.
     """
 
     def __init__(self, log: LogReader, after: ScrubPosition = START) -> None:

@@ -1,4 +1,4 @@
-"""Sealable: a finished segment, with the content of its view and state files."""
+"""Sealable: a finished segment, with the content of its offset index and snapshot files."""
 
 from __future__ import annotations
 

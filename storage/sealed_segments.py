@@ -24,11 +24,11 @@ INDEX_BYTES_MAX = 32 << 20  # of all open ones: 20 segments of 100,000 entries, 
 
 
 class SealedSegments:
-    """A cache of open sealed segments. Every method may be called from any thread.
+    """A thread-safe cache of open sealed segments.
 
-    - An evicted or dropped segment stays readable for the threads that hold it: files close with the last
+    - An evicted or deleted segment remains readable for threads that hold it: files close with the last
       reference.
-    - A segment is opened outside the lock, since its index may have to be made from 64 MiB of log. Only
+    - A segment is opened outside the lock, because its index may have to be rebuilt from 64 MiB of log. Only
       readers of the same segment wait.
     """
 

@@ -1,4 +1,4 @@
-"""SealedView: reads and verifies a view in a memory-mapped file."""
+"""SealedView: reads and verifies an offset index in a memory-mapped file."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ class _MappedTables(Tables):
 
 
 class ViewHeader(NamedTuple):
-    """The header of a view's file."""
+    """The header of an offset index file."""
 
     base: int
     next_base: int
@@ -131,10 +131,10 @@ def _require(holds: bool, name: str, position: int, reason: str) -> None:
 
 
 class SealedView:
-    """The view of a sealed segment, mapped from its file. Checksums are verified before any content is used.
+    """The memory-mapped offset index of a sealed segment. Checksums are verified before content is used.
 
-    The header and the directory are verified when it is opened, and kept in memory: retention decides by them
-    what all nodes drop. A partition's tables are verified when they are first read, and rows at each use.
+    The header and directory are verified on open and kept in memory, because retention uses them to decide
+    what all nodes delete. A partition's tables are verified on first read, and rows at each use.
     """
 
     def __init__(

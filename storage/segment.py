@@ -1,7 +1,7 @@
-"""Segment: one stretch of the log, a log file and its index, as readers see it.
+"""Segment: read access to one range of the log, stored as a log file and its index.
 
-Reading takes no lock and may happen in any thread. Every read is verified: damaged bytes raise Damaged and
-are never returned.
+Any thread may read, without a lock. Every read is verified: corrupt bytes raise Damaged and are never
+returned.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Segment header: the first page of a segment's log file, less the synced slots (watermark.py)."""
+"""Segment header: the first page of a segment's log file, excluding the synced slots (watermark.py)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from quorumlog.storage.manifest import LogIdentity
 
 @dataclass(frozen=True, slots=True)
 class SegmentHeader:
-    """A segment's own place in the log, and the end of the one before. The same on every replica."""
+    """A segment's position in the log, and the end of the previous segment. Identical on every replica."""
 
     base: int  # raft index of the first entry
     previous_term: int  # of entry base - 1

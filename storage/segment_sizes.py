@@ -1,4 +1,4 @@
-"""Sizes of the sealed log files, by base, and their sum: status and retention ask for it all the time."""
+"""The sizes of the sealed log files and their total, which status and retention query frequently."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from quorumlog.proto.invariants import checked
 
 @checked
 class SegmentSizes:
-    """One thread changes it; any thread reads.
+    """File sizes by base. One thread writes; any thread may read.
 
-    - `total` is the sum of all sizes: asking for it costs the same however many segments there are.
+    - `total` is the sum of all sizes, and is read in constant time.
     """
 
     def __init__(self, sizes: Mapping[int, int]) -> None:

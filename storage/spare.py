@@ -23,7 +23,7 @@ LOG_NAME = f"{PREFIX}.log.tmp"
 
 @dataclass(frozen=True, slots=True)
 class SpareFiles:
-    """Two files without a name of their own yet."""
+    """Two preallocated files that still have temporary names."""
 
     log: File
     allocated: int  # bytes of the log file
@@ -33,9 +33,10 @@ class SpareFiles:
 class Spare:
     """Holds at most one pair of prepared files.
 
-    - `prepare` may be called from any thread; the rest belongs to the log's.
-    - Prepared files have their space: a roll cannot fail for want of it.
-    - From `take` to the end of `install` nothing is prepared: the names still lead to the taken files.
+    - Any thread may call `prepare`; the other methods run in the log's thread.
+    - Prepared files are preallocated, so a roll cannot fail for lack of space.
+    - Nothing is prepared from `take` to the end of `install`, because the names still refer to the taken
+      files.
     """
 
     def __init__(self, directory: SegmentDirectory, options: LogOptions, prefix: str = PREFIX) -> None:

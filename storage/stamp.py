@@ -1,10 +1,10 @@
-"""Stamp: identifies a file on its file system, by its inode and the moment of its birth.
+"""Stamps detect that a file was copied.
 
-A file may record its own. If the recorded stamp differs, the file was copied: `cp`, rsync, tar and a
-backup that is put back make other files, with other inodes, born at another time. Renaming keeps both.
+A file may record its own stamp. If the recorded stamp differs from the actual one, the file is a copy: `cp`,
+rsync, tar and a restore from backup create files with new inodes and birth times. Renaming preserves both.
 
-Only file systems where both were seen to survive a remount are asked (FILE_SYSTEMS); others, and other
-kernels than Linux, say nothing, and a stamp that says nothing is never compared.
+Stamps are read only on Linux, on file systems where both values were seen to survive a remount
+(FILE_SYSTEMS). Elsewhere the stamp is unknown, and an unknown stamp is never compared.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _TYPE: Final = struct.Struct("<q")  # at 0 of struct statfs
 
 @dataclass(frozen=True, slots=True)
 class Stamp:
-    """See the module. Zeros say nothing."""
+    """Identifies a file on its file system by inode and birth time. Zeros mean unknown."""
 
     inode: int = 0
     born_ns: int = 0

@@ -1,4 +1,4 @@
-"""State file: the state machine as of the entry before a segment, so that replay starts at the segment."""
+"""Snapshot (`.state`) file: the state as of the entry before a segment, so replay can start there."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def encode_state(base: int, state: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class StateHeader:
-    """The header of a state file."""
+    """The header of a snapshot file."""
 
     size: int  # of the state, in bytes
     crc: int  # of the state
@@ -55,10 +55,10 @@ def decode_state(data: bytes, base: int, name: str) -> bytes:
 
 
 class StateFile:
-    """A state that is read piece by piece. It stays readable when its segment is dropped.
+    """A snapshot that is read in chunks. It remains readable after its segment is deleted.
 
-    - The checksum covers all pieces: after reading them in order, the last `read` raises Damaged if it is
-      wrong.
+    - The checksum covers all chunks: when they are read in order, the last `read` raises Damaged on a
+      mismatch.
     """
 
     def __init__(self, file: File, base: int, name: str) -> None:

@@ -1,4 +1,4 @@
-"""Store: the bytes of one segment's log file, below an end that only whole appends move."""
+"""Store: the bytes of one segment's log file. Only complete appends advance its end."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from quorumlog.storage.files import MAX_BUFFERS, NO_SPACE_ERRORS, File
 class Store:
     """A log file; `[0, end)` is in use.
 
-    - An append is there as a whole or not at all.
-    - Only zeros follow `end`: the leftovers of a failed append are cut off before anything else happens.
-    - Appending, cutting and allocating belong to one thread; reading to any.
+    - An append is all-or-nothing.
+    - Only zeros follow `end`: the remains of a failed append are truncated before any other operation.
+    - One thread appends, truncates and allocates; any thread may read.
     """
 
     def __init__(self, file: File, end: int, allocated: int) -> None:

@@ -1,12 +1,12 @@
-"""View of a segment: maps the offsets of all partitions to the bytes of their batches.
+"""A segment's offset index ("view"): maps the offsets of all partitions to the bytes of their batches.
 
-A view has a row for every batch and, for every offset, the number of its row: finding a record is two
-reads at computed places, however many there are. The row holds all that a BatchHeader does, so serving
-needs no other read than that of the body. `ActiveView` grows in memory, bounded by the segment; when the
-segment is sealed, `to_bytes` of it is the file which `SealedView` maps.
+It has a row for every batch and a row number for every offset, so finding a record always takes two reads at
+computed positions. A row holds all fields of a BatchHeader, so serving a batch only requires reading its
+body. `ActiveView` grows in memory, bounded by the segment. When the segment is sealed, its `to_bytes` becomes
+the file that `SealedView` maps.
 
-Both publish an offset only after its row is there. An ActiveView is used by one thread, and by another
-only after it is frozen; a SealedView by any.
+Both publish an offset only after its row exists. An ActiveView is used by one thread until it is frozen; a
+SealedView may be used by any thread.
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ class Span(NamedTuple):
 
 
 class Tables:
-    """One partition's part of a view: rows, and the row of every offset. Read alike wherever they stand."""
+    """One partition's part of an offset index: rows, and each offset's row number, in memory or in a file."""
 
     __slots__ = ("first_offset", "numbers", "rows")
 
@@ -219,11 +219,11 @@ class Tables:
 
 
 class ActiveView:
-    """The view of a segment that is still being applied.
+    """The offset index of a segment that is still being applied.
 
-    - A partition's rows are contiguous: each begins at the offset where the one before ends.
-    - Append times never fall.
-    - Memory: 80 bytes a batch and 4 a record.
+    - A partition's rows are contiguous: each begins at the offset where the previous one ends.
+    - Append times never decrease.
+    - Memory: 80 bytes per batch and 4 per record.
     """
 
     def __init__(self, base: int) -> None:

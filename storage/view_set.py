@@ -1,10 +1,10 @@
-"""ViewSet: the views of all segments as one. It finds a batch by its offset.
+"""ViewSet: finds a batch by offset, across the offset indexes of all segments.
 
-Older records of some topics are read from the archive, even if their segments are still here.
+Older records of some topics are read from the archive, even if their segments still exist.
 
-The newest segment's view is in memory; so are those of finished segments until their files are durable. All
-others are mapped from their files on first use. The catalogue names the file of an offset or a time; within a
-segment, a batch's place is computed. Every lookup may raise Cold: see loader.py.
+The newest segment's offset index is in memory, as are those of finished segments until their files are
+durable. All others are memory-mapped on first use. The catalogue finds the file for an offset or a time;
+within a segment, a batch's position is computed. Every lookup may raise Cold: see loader.py.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ Located: TypeAlias = tuple[int | BatchFile, BatchRow]
 
 
 class ViewSource(Protocol):
-    """The source of the sealed views: Log."""
+    """The provider of sealed offset indexes, implemented by Log."""
 
     @property
     def bases(self) -> tuple[int, ...]:
@@ -53,8 +53,8 @@ class ViewSource(Protocol):
 class ViewSet:
     """All applied entries, readable by offset. Used by one thread.
 
-    - Views in memory are those of the newest segments; the segments before them have their view on disk.
-    - A partition's offsets rise from segment to segment without gaps.
+    - The newest segments have their offset indexes in memory; all earlier ones have them on disk.
+    - A partition's offsets increase from segment to segment without gaps.
     - At most OPEN_VIEWS files are mapped.
     """
 

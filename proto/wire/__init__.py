@@ -1,9 +1,9 @@
-"""The fast wire: the messages and methods that gRPC has, in frames over one connection.
+"""The fast wire: the same messages and methods as gRPC, in frames over one connection.
 
-    frames.py      Kind, Splitter: what the bytes mean
-    connection.py  WireConnection: frames in and out, on either side
-    stream.py      Stream: messages both ways, within windows
+    frames.py      Kind, Splitter: the frame format
+    connection.py  WireConnection: sends and receives frames, for clients and nodes
+    stream.py      Stream: bidirectional messages with flow control
 
-A call over gRPC costs a node and its client more than the work that it is for. Here it is one write and one
+The overhead of a gRPC call exceeds the cost of the request itself. Here a call takes one write and one
 read on each side. docs/wire.md describes the format.
 """

@@ -27,7 +27,7 @@ PAYLOAD_BYTES_MAX: Final = MESSAGE_BYTES_MAX + CALL_HEADER.size
 
 
 class Kind(IntEnum):
-    """What a frame is."""
+    """The type of a frame."""
 
     HELLO = 1  # client: a WireHello, with the node and cluster that it expects; node: empty, welcome
     CALL = 2  # client: a request that has one response
@@ -48,11 +48,11 @@ MESSAGE: Final = Kind.MESSAGE  # looking up a member of an enum is slow in Pytho
 
 
 class BadFrame(Exception):
-    """The bytes are no frames: the other side speaks something else."""
+    """The bytes are not valid frames: the peer uses another protocol."""
 
 
 class Frame(NamedTuple):
-    """See the module."""
+    """One frame of the fast wire: its kind, call number and payload."""
 
     kind: int
     call: int
@@ -60,7 +60,7 @@ class Frame(NamedTuple):
 
 
 class Splitter:
-    """Cuts a stream of bytes into frames."""
+    """Splits a byte stream into frames."""
 
     def __init__(self) -> None:
         self.limit = PAYLOAD_BYTES_MAX

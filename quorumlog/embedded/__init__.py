@@ -1,4 +1,4 @@
-"""A log within a program: no server, no port, the same files and the same promises as a cluster of one.
+"""An embedded log: no server or port, with the same files and guarantees as a single-node cluster.
 
     with quorumlog.open("orders.log") as log:                 # quorumlog.client.Client, opened at once
         log.ensure_topic("orders")
@@ -8,20 +8,21 @@
     async with quorumlog.open_async("orders.log") as log:     # quorumlog.client.AsyncClient
         ...
 
-It is a whole node, engine, state machine, services and all, with a function call as its only entrance: the
-client's link hands messages over within the process, instead of over gRPC. So an embedded log does nothing
-differently, and `quorumlog serve --data orders.log --node-id n1` serves the same directory later.
+It runs a complete node, which the client reaches by function calls instead of gRPC. So an embedded log
+behaves like a server, and `quorumlog serve --data orders.log --node-id n1` can serve the same directory
+later.
 
     link.py      LocalLink: the client's side of a call
     front.py     LocalFront: the node's side
     stream.py    LocalStream: a stream between them
-    node.py      a directory into a running node
+    node.py      starts a node on a directory
     log.py       EmbeddedLog and AsyncEmbeddedLog
 
-A server whose disk fails ends its process. This process is not ours to end: the log stops instead, at once
-and for good, and every call raises LogFailed until it is closed and opened again.
+A server exits when its disk fails. An embedded log must not end the host process, so it stops immediately
+instead, and every call raises LogFailed until the log is closed and reopened.
 
-Left out: a read-only second process (one at a time opens a directory), and directories of larger clusters.
+Not supported: a second, read-only process (a directory is open in one process at a time), and directories of
+multi-node clusters.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""LocalFront: the way in to a node within the same program. A call is a function call."""
+"""The listener of an embedded node."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class LocalCall:
         return _SHARE_BYTES
 
     async def reserve(self, size: int) -> None:
-        """See Call: there is always room."""
+        """See Call: space is always available."""
 
     def admit(self, method: Method, request: bytes) -> None:
         """See ListenerCall."""
@@ -82,9 +82,9 @@ class LocalCall:
 
 
 class LocalFront:
-    """See the module; the node knows it as Entrance and Front. Used on one event loop.
+    """Passes in-process calls to the node, as its Entrance and Front. Used on one event loop.
 
-    - Calls pass between `serve` and `stop`, until `fail`; `failure` is done from then on.
+    - Calls are accepted between `serve` and `stop`, until `fail`, which completes `failure`.
     """
 
     certificates: Final = None
@@ -116,7 +116,7 @@ class LocalFront:
             self._refusal = None
 
     async def dismiss_members(self) -> None:
-        """Remove the group members that the log names when it opens: their process has ended."""
+        """Remove the group members found in the log when it opens: their process has ended."""
         raft_group = self._raft_group
         assert raft_group is not None, "the node is assembled"
 
@@ -145,13 +145,13 @@ class LocalFront:
         self._runner = self._raft_group = None
 
     def fail(self, exit_code: int, why: str) -> None:
-        """The log has stopped for good: refuse all calls, those under way too."""
+        """Refuse all calls, including those in flight, because the log has stopped permanently."""
         self.failure.set_result((exit_code, why))
         self._refusal = Refusal(Reason.LOG_FAILED, f"the log has failed: {why}")
         self.end_calls()
 
     def end_calls(self) -> None:
-        """End all calls under way."""
+        """End all in-flight calls."""
         for end in list(self._running):
             end()
 
@@ -184,16 +184,16 @@ class LocalFront:
         return self._runner
 
     def enter(self, end: Callable[[], None]) -> None:
-        """Count a call as under way; `end` ends it when the log fails or closes."""
+        """Register an in-flight call. `end` aborts it when the log fails or closes."""
         self._running.add(end)
 
     def leave(self, end: Callable[[], None]) -> None:
-        """The call is over."""
+        """Unregister a finished call."""
         self._running.discard(end)
         self._left.fire()
 
     def why_ended(self) -> Refusal:
-        """Return why the front has ended a call."""
+        """Return why the listener ended a call."""
         return self._refusal or Refusal(Reason.SHUTTING_DOWN, "the client was closed")
 
     def leader(self) -> tuple[str, str] | None:
@@ -217,6 +217,6 @@ class LocalFront:
 
 
 def _expire(scope: asyncio.Timeout) -> None:
-    """Let a timeout pass now."""
+    """Expire a timeout immediately."""
     if not scope.expired():
         scope.reschedule(asyncio.get_running_loop().time())

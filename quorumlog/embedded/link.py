@@ -18,7 +18,7 @@ from quorumlog.proto.methods import BY_PATH, Method
 
 
 class LocalLink:
-    """See Link. `front` is there while the log is open."""
+    """A Link to an in-process node. `front` is set while the log is open."""
 
     def __init__(self, log: object = None) -> None:
         """`log`: stays open for as long as a producer or consumer holds this link."""

@@ -1,4 +1,4 @@
-"""EmbeddedLog and AsyncEmbeddedLog: a client whose cluster is a directory."""
+"""EmbeddedLog and AsyncEmbeddedLog: clients of an in-process node on a local directory."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class AsyncEmbeddedLog(AsyncClient):
                 raise
 
     async def _restore(self) -> None:
-        """Make a copy of the backup, which goes when this log is closed. Raises DirectoryRefused."""
+        """Restore the backup to a copy that is deleted when this log closes. Raises DirectoryRefused."""
         from quorumlog.backup.index import BackupError
         from quorumlog.backup.restorer import fork
 
@@ -106,7 +106,7 @@ class AsyncEmbeddedLog(AsyncClient):
                 await self._stop()
 
     async def _stop(self) -> None:
-        """Stop the node. A cancelled caller may call again: the stop goes on, and ends once."""
+        """Stop the node, once. If the caller is cancelled, the stop continues and it may call again."""
         if self._node is None:
             return
         self._stopping = self._stopping or asyncio.ensure_future(self._stop_node(self._node))
@@ -154,7 +154,7 @@ class EmbeddedLog(Client):
         cluster: str | None,
         settings: Mapping[str, object] | None,
     ) -> Self:
-        """Return the same, so that a Ctrl-C leaves nothing open: not even right after a call of the class."""
+        """Like the constructor, but a Ctrl-C leaves nothing open, even right after the object is created."""
         log = cls.__new__(cls)
         log._prepare(path, node_id, cluster, settings)
         log.connect()
@@ -221,13 +221,13 @@ def open_async(
 
 
 def _stop_abandoned(running: Node, loop: asyncio.AbstractEventLoop) -> None:
-    """Stop the node of a log that was dropped and not closed: else its directory stays locked."""
+    """Stop the node of a log that was dropped without being closed, to unlock its directory."""
     if not loop.is_closed():
         asyncio.run_coroutine_threadsafe(running.stop(), loop)
 
 
 def _directory(path: object) -> Path:
-    """Return the path of a directory. Raises WrongType, DirectoryRefused: without a name it would be any."""
+    """Return the directory's path. Raises WrongType, or DirectoryRefused for an empty or invalid name."""
     if not isinstance(path, str | os.PathLike) or not isinstance(name := os.fspath(path), str):
         raise WrongType(f"path: expected a str or Path, got {shown(path)}")
     if not name or "\0" in name:
@@ -241,5 +241,5 @@ async def _made(
     cluster: str | None,
     settings: Mapping[str, object] | None,
 ) -> AsyncEmbeddedLog:
-    """Make it on the loop that it will be used on."""
+    """Create the object on the event loop that will use it."""
     return AsyncEmbeddedLog(path, node_id=node_id, cluster=cluster, settings=settings)

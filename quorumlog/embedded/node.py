@@ -1,4 +1,4 @@
-"""From a directory to a running node whose clients are in this process."""
+"""Starts a node on a directory, for clients in this process."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ _BY_ERRNO: Final[Mapping[int, type[errors.QuorumlogError]]] = {
 async def start(
     path: Path, node_id: str | None, cluster: str | None, settings: Mapping[str, object]
 ) -> tuple[Node, LocalFront]:
-    """Open the directory, made when it is new, and let a node run on it; it leads when this returns.
+    """Open or create the directory and start a node on it. The node is the leader when this returns.
 
-    `node_id`, `cluster`: None: those of the directory, or n1 of quorumlog if it is new.
+    `node_id`, `cluster`: None selects the directory's values, or n1 and quorumlog for a new directory.
     Raises DirectoryLocked, DirectoryRefused, DataDamaged, NoSpace, LogFailed, UnknownOption.
     """
     front = LocalFront(ADDRESS)
@@ -108,7 +108,7 @@ async def start(
 
 @contextmanager
 def _documented_errors(path: Path) -> Iterator[None]:
-    """Turn errors from below into those that open() promises."""
+    """Translate errors from lower layers into those that open() documents."""
     try:
         yield
     except Locked as error:

@@ -1,7 +1,7 @@
-"""The process that condenses: python -m quorumlog.storage.archive GROUP BYTES_PER_S.
+"""The rewrite process: python -m quorumlog.storage.archive GROUP BYTES_PER_S.
 
-It reads orders from its input, one on each line up to an empty one, and writes a line with each outcome to
-its output. When the input ends, so does the process: no one waits for the result any more.
+It reads one order per line from stdin, up to an empty line, and writes one outcome per line to stdout. It
+exits when stdin closes, because the caller no longer waits for the result.
 """
 
 from __future__ import annotations

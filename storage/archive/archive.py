@@ -1,4 +1,4 @@
-"""Archive: finds a batch by its offset in the archive files that are at this node."""
+"""This node's archive files."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def archive_file(sum_: int) -> SealedFile:
 
 
 class Differences(NamedTuple):
-    """The files that are here, beside those that all nodes have agreed upon."""
+    """The differences between the local files and the replicated list of files."""
 
     lacking: Set[int]  # they have not arrived yet
     unlisted: Set[int]  # they are here, and no topic names them
@@ -42,10 +42,10 @@ class Differences(NamedTuple):
 
 
 class Archive:
-    """See the module. Lookups come on one thread.
+    """Finds a batch by offset in the local archive files. Only one thread performs lookups.
 
-    - Only files that all nodes have agreed upon are read: `topics` names them.
-    - A file has its name when it is whole and durable, and never changes.
+    - Only files in the replicated list, `topics`, are read.
+    - A file gets its final name once it is complete and durable, and never changes.
     """
 
     def __init__(self, directory: SegmentDirectory, fences: Fences) -> None:

@@ -1,4 +1,4 @@
-"""ArchivedTopic: which archive files hold the older records of a topic. All nodes agree on it."""
+"""The replicated list of the archive files that hold a topic's older records."""
 
 from __future__ import annotations
 

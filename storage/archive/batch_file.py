@@ -1,4 +1,4 @@
-"""BatchFile: a file with batches, and the view that says where each of them is."""
+"""Reading batches from a file through its offset index."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ _GAP_BYTES: Final = 16 * 1024
 
 
 class BatchFile:
-    """See the module. It never changes, and any thread may read it, also after its name is gone."""
+    """An immutable file of batches with its offset index. Any thread may read it, even after it is
+    unlinked.
+    """
 
     __slots__ = ("_file", "name", "origin", "view")
 

@@ -1,8 +1,8 @@
-"""Comparison: are the condensed files what their sources ask for?
+"""Verification of rewritten archive files.
 
-It reads both once more, and decides in another way than condense.py what has to be there. So a mistake in
-either, or a bit that fell over on the way, shows before any node relies on the files. Of very many keys it
-follows a part, a different one each time.
+It rereads the sources and the output, and determines the expected records independently of condense.py. A bug
+in either module, or a bit flip, is thus detected before any node relies on the files. If there are very many
+keys, it checks a different sample each time.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _content: Final = attrgetter("count", "body_crc", "first_timestamp_ms")
 
 
 class Differs(StorageError):
-    """The condensed files lack a record, or have one that they should not have."""
+    """The rewritten files lack a record, or contain one that they should not."""
 
 
 class _Newest(NamedTuple):
@@ -41,7 +41,7 @@ class _Newest(NamedTuple):
 
 
 class _Products:
-    """The condensed batches of a partition. A merged one is split unless its source has the same extent."""
+    """The rewritten batches of a partition. A merged batch is split unless its source has the same extent."""
 
     def __init__(self, batches: Iterator[Batch], first: int) -> None:
         self._batches = batches
@@ -73,7 +73,7 @@ class _Products:
 
 
 class Comparison:
-    """See the module. Iterate over `steps`."""
+    """Compares rewritten files with their sources. Iterate over `steps` to run it."""
 
     def __init__(
         self, order: CondenseOrder, source: TopicSource, condensed: Condensed, product: TopicSource

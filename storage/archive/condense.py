@@ -1,9 +1,9 @@
-"""Condensing: the older records of a topic, written once more, without those that no one needs.
+"""Condensing: rewrites a topic's older records, omitting obsolete ones.
 
-With `newest_only` all of them are read twice: once to find the newest record of each key, and once to write
-those. A batch whose records all stay is copied as it is. One that loses some is made again: it covers the
-same offsets, and says which of them it has. With `merges`, runs of small batches are then merged. In the end
-the result is compared with its sources.
+With `newest_only`, the records are read twice: once to find the newest record of each key, and once to write
+those. A batch that retains all its records is copied unchanged. One that loses some is rebuilt: it covers the
+same offset range and lists the remaining offsets. With `merges`, runs of small batches are then merged.
+Finally, the result is compared with its sources.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def condense_all(
 
 
 class Condenser:
-    """Carries out one order. Iterate over `steps`; then `condensed` is there."""
+    """Executes one order. Iterate over `steps`, then read the result from `condensed`."""
 
     def __init__(
         self, order: CondenseOrder, opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES

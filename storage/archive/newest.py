@@ -1,10 +1,10 @@
-"""NewestRecords: which records of a topic are the newest of their keys, in bounded memory.
+"""Finds the newest record of each key of a topic, in bounded memory.
 
-Records are numbered in the order in which they are read. Each is noted by a sum over its key, in one of many
-buckets; beyond a bound the buckets go to a temporary file. In the end each bucket is small enough for a
-dictionary, and what is left of it is one bit for each record.
+Records are numbered in read order. The hash of each key is stored in one of many buckets, which spill to a
+temporary file above a limit. Each bucket is then small enough for a dictionary, and is reduced to one bit per
+record.
 
-A sum has 128 bits: among a thousand million keys two collide with a probability of 10^-21.
+A hash has 128 bits: among a billion keys, the probability of a collision is 10^-21.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ _GOES: Final = 1 << 63  # though it may be the newest
 
 
 class NewestRecords:
-    """See the module. First `add` all batches, then `finish`, then ask."""
+    """Tells whether a record is the newest of its key. `add` all batches and call `finish` before
+    querying.
+    """
 
     def __init__(self, directory: Path, memory_bytes: int = MEMORY_BYTES) -> None:
         """`directory`: for the temporary file."""

@@ -1,4 +1,4 @@
-"""What is to be condensed, and what came of it: both travel between processes as JSON."""
+"""A rewrite request and its result. Both are passed between processes as JSON."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from quorumlog.storage.view import BatchRow
 
 
 class CondensingFailed(StorageError):
-    """An order was not carried out; the message says why."""
+    """An order failed; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
 class CondenseOrder:
-    """Write the older records of a topic once more. The files that it names are final."""
+    """A request to rewrite a topic's older records. The files that it names are final."""
 
     topic_id: int
     replaces: int  # raft index of the entry that names these files; 0: there are none
@@ -67,7 +67,7 @@ class CondenseOrder:
 
 @dataclass(frozen=True, slots=True)
 class Condensed:
-    """The archive files that came of an order. They are whole and durable; the node names them."""
+    """The archive files that an order produced. They are complete and durable; the node names them."""
 
     names: tuple[str, ...]  # for now
     files: tuple[int, ...]  # their sums

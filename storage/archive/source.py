@@ -1,4 +1,4 @@
-"""TopicSource: the older records of a topic, first from archive files, then from sealed segments."""
+"""The input of a rewrite: a topic's older records."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ MAPPED_BYTES: Final = 32 << 20
 
 
 class TopicSource:
-    """See the module. It reads files by their names alone, so it works in any process."""
+    """Reads a topic's older records, first from archive files, then from sealed segments.
+
+    It needs only the file names, so it works in any process.
+    """
 
     def __init__(
         self, opened: OpenFiles, files: Sequence[int], segments: Sequence[int], keyring: Keyring = NO_KEYS
@@ -51,7 +54,7 @@ class TopicSource:
 
 
 class OpenFiles:
-    """The files that were used last. Topics share segments, so their sources share these."""
+    """A cache of recently used files. Topics share segments, so their sources share this cache."""
 
     def __init__(self, log: SegmentDirectory, archive: SegmentDirectory) -> None:
         self.archive = archive

@@ -1,4 +1,4 @@
-"""Thinning: a batch without some of its records. It covers the same offsets, and says which it has."""
+"""Thinning: removes records from a batch, which keeps its offset range and lists the remaining offsets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ArchiveWriter: writes the batches of a topic to archive files of bounded size."""
+"""Writing archive files."""
 
 from __future__ import annotations
 
@@ -42,11 +42,10 @@ def name_files(directory: SegmentDirectory, names: Iterable[str], sums: Iterable
 
 
 class ArchiveWriter:
-    """See the module. Batches come by partition and offset; `finish` ends the last file.
+    """Writes a topic's batches, ordered by partition and offset, to archive files of bounded size.
 
-    - The files are whole and durable, but no one finds them before `name_files`.
-
-    - Each file lists all partitions, so a partition's next offset never falls within one order.
+    - `finish` completes the last file. The files are then durable, but invisible until `name_files`.
+    - Each file lists all partitions, so a partition's next offset never decreases within one order.
     """
 
     def __init__(

@@ -1,6 +1,6 @@
 """The catalogue: which file holds an offset or a time of a partition, and how large the partition is.
 
-It is derived from the directories of views and kept only in memory. Each file is read once for it, in small
+It is built from the directories of offset indexes and kept only in memory. Each file is read once, in small
 steps: in the background, or earlier if a lookup needs the file. ViewSet combines its parts.
 
     extents.py    one partition's parts of a sequence of files

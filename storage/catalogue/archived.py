@@ -61,7 +61,7 @@ class TopicFiles:
 
 
 class ArchiveCatalogue:
-    """Remembers each file's directory, and each topic's extents until its files change."""
+    """Caches each file's directory, and each topic's extents until its files change."""
 
     def __init__(
         self, open_view: Callable[[int], SealedView], is_usable: Callable[[int], bool], loader: Loader

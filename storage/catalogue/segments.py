@@ -18,7 +18,7 @@ _NONE = Extents()
 
 
 class SegmentTimes(NamedTuple):
-    """From the header of a view. The times are 0 if the segment has no records."""
+    """Times from the header of an offset index. They are 0 if the segment has no records."""
 
     first_append_time_ms: int
     last_append_time_ms: int

@@ -1,4 +1,4 @@
-"""HandlerThread: calls a plain handler, and may be left behind if that never returns."""
+"""A thread for synchronous handlers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ Outcome: TypeAlias = tuple[Any, BaseException | None]
 
 
 class HandlerThread:
-    """See the module. It is a daemon: the interpreter would wait for an executor's thread for ever."""
+    """Runs a synchronous handler, and can be abandoned if the handler never returns.
+
+    It is a daemon thread, because the interpreter would wait forever for an executor's thread.
+    """
 
     def __init__(self) -> None:
         self._calls: SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Outcome]] | None] = SimpleQueue()

@@ -1,14 +1,14 @@
-"""The consumer without I/O: it decides what to read, and what the user gets next.
+"""The consumer's logic, without I/O.
 
     assign(), seek(), pause(), resume()   <- the user          effects()            -> readers begin and end
     arrived(), ended()                    <- the readers       take(), take_batch() -> records, in order
 
-- A partition's records come in order, each once, whatever becomes of its readers.
-- A position is where the user is, not the readers: the offset of the next record that the user gets. To
-  revoke a partition is to drop everything beyond, so that another consumer can go on there.
-- An error comes to the user at its place: behind the records before it. Reading on goes past it.
+- A partition's records are delivered in order and without duplicates, even if its readers fail or restart.
+- A position is the offset of the next record to deliver to the user, not to fetch. Revoking a partition
+  discards everything after it, so that another consumer can resume there.
+- An error is delivered in order, after the records that precede it. The next read continues past it.
 
-consumer.py is the shell: it runs the readers, and asks the cluster where to begin.
+consumer.py does the I/O: it runs the readers and looks up start offsets.
 """
 
 from __future__ import annotations
@@ -160,12 +160,12 @@ class _Obstacle(NamedTuple):
 
 @checked
 class ConsumerCore(Generic[K, V]):
-    """See the module.
+    """Decides what to fetch and what to deliver to the user next.
 
     Invariants:
 
     - A partition has a reader only while it is assigned and not paused.
-    - Nothing is held of a partition that is not assigned, or is paused: neither responses nor records.
+    - No responses or records are buffered for a partition that is unassigned or paused.
     """
 
     def __init__(self, buffer_bytes: int, deserializers: Deserializers[K, V] | None = None) -> None:

@@ -1,4 +1,4 @@
-"""ConsumerOptions: where a consumer reads, from which offset on, and how much it may buffer."""
+"""Consumer options."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ CONSISTENCIES = {
 
 @dataclass(frozen=True, slots=True)
 class ConsumerOptions:
-    """See the module. Raises UnknownOption, TypeError."""
+    """Where a consumer reads, its start offset and its buffer limits. Raises UnknownOption, TypeError."""
 
     partitions: Sequence[int] | None = None  # None: all
     start: Start = "earliest"

@@ -1,7 +1,7 @@
-"""Reading: carries out what a consumer's core decides.
+"""The I/O for a consumer's core.
 
-It runs a reader per partition, looks for new partitions, and looks up where to begin in a topic that has
-taken another one's place.
+It runs one reader per partition, discovers new partitions, and looks up the start offsets of a recreated
+topic.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ LOOK_S = 5.0  # between two looks for new partitions
 
 
 class Reading(Generic[K, V]):
-    """See the module. Who changes the core calls follow() afterwards."""
+    """Executes the decisions of a consumer's core. Call follow() after every change to the core."""
 
     def __init__(
         self,

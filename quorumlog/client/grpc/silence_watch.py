@@ -1,10 +1,11 @@
-"""SilenceWatch: ends streams and large calls whose node has fallen silent.
+"""Detection of unresponsive nodes.
 
-Pings on their own connections cannot tell: on a slow link they wait behind the data. The connection for small
-calls has no such queue, so its pings speak for the node. When it is down, one call decides.
+Pings on the connections of streams and large calls cannot detect them: on a slow link they queue after the
+data. The connection for small calls has no such queue, so its pings show whether the node is alive. When that
+connection is down, one probe call decides.
 
-gRPC's own threads answer pings even while the node's event loop is blocked. So a node whose Consume streams
-are idle also gets a call now and then. Only those streams are ended then, since they are safe to resume.
+gRPC's own threads respond to pings even while the node's event loop is blocked. So a node with idle Consume
+streams is also probed periodically. Only those streams are then cancelled, since they are safe to resume.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _IDLE_LOOKS: Final = 6  # without a response, before a node with Consume streams
 
 
 class SilenceWatch:
-    """See the module. `ended`: the calls that it has cancelled."""
+    """Cancels streams and large calls to an unresponsive node. `ended` holds the cancelled calls."""
 
     def __init__(self, channels: Channels, is_silent: Callable[[str], Awaitable[bool]]) -> None:
         self.ended: WeakSet[Any] = WeakSet()

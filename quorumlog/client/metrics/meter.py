@@ -1,4 +1,4 @@
-"""Meter: turns the events of one client into metrics."""
+"""Collection of client metrics."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ registrations: list[Registration] = []
 
 
 class Meter:
-    """See the module. Times are those of time.monotonic()."""
+    """Turns the events of one client into metrics. Times come from time.monotonic()."""
 
     def __init__(self, client_id: str) -> None:
         self._client_id = client_id

@@ -1,4 +1,4 @@
-"""QueueJobs: the records of a queue that this consumer has, fetched ahead of the user."""
+"""Prefetching of queue jobs."""
 
 from __future__ import annotations
 
@@ -53,13 +53,14 @@ class _Held:
 
 
 class QueueJobs:
-    """See the module, and Holdings.
+    """Holds and prefetches the jobs assigned to this consumer. See also Holdings.
 
-    It asks for as many records as the user works on, and for more while the user has to wait for them.
-    Their contents are fetched only while there is buffer space.
+    It requests as many records as the user is processing, and more while the user has to wait for them. Their
+    contents are fetched only while there is buffer space.
 
-    `take_from_thread` and `settle_from_thread` run in the thread of a blocking client's caller. Whoever sets
-    `is_taken` has the job: no call stands between its test and its assignment, so threads do not switch.
+    `take_from_thread` and `settle_from_thread` run in the calling thread of a blocking client. The thread
+    that sets `is_taken` owns the job: there is no call between the test and the assignment, so threads cannot
+    switch.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""Outcomes: tells the leader of a queue what has become of jobs, many with one message.
+"""Acknowledgement of queue jobs.
 
-One message is under way at a time. What comes meanwhile goes along with the next. If the stream breaks before
-the answer, the next stream says it again: a repeat changes nothing.
+One message is in flight at a time; later outcomes are batched into the next. If the stream breaks before the
+response, the message is resent on the next stream, which is idempotent.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class _Message:
 
 
 class Outcomes:
-    """See the module."""
+    """Reports job outcomes to the leader of a queue, in batches."""
 
     def __init__(
         self, say: Callable[[service_pb2.MemberMessage], Awaitable[None]], patience_s: float

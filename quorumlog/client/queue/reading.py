@@ -1,4 +1,4 @@
-"""JobReader: fetches the records that the leader of a queue has given, from any replica."""
+"""Fetching the records of queue jobs."""
 
 from __future__ import annotations
 
@@ -61,7 +61,10 @@ class _Response:
 
 
 class JobReader:
-    """See the module. Consumers share large batches, so the last responses are kept."""
+    """Fetches the records that the leader has assigned to this consumer, from any replica.
+
+    Consumers share large batches, so recent responses are cached.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection

@@ -1,4 +1,4 @@
-"""JobSender: sends jobs to a queue, now or later."""
+"""The producer side of a queue."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _CLOCK_VALID_MS: Final = 10_000  # by the wall clock, so that a suspended machin
 
 
 class JobSender:
-    """See the module."""
+    """Sends jobs to a queue, for immediate or delayed delivery."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""QueueView: the jobs of a queue, for those who look and take none."""
+"""Queue inspection."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class QueuedRecord:
 
 
 class QueueView:
-    """See the module."""
+    """Inspects the jobs of a queue without consuming them."""
 
     def __init__(self, connection: Connection, group: str) -> None:
         self._connection = connection

@@ -1,6 +1,6 @@
-"""Workers: call a handler for the jobs of a queue, several at a time.
+"""The worker pool of a queue.
 
-A slot is a task that does one job after the other. When a handler exceeds the handler timeout, its attempt
+A slot is a task that processes jobs sequentially. When a handler exceeds the handler timeout, its attempt
 fails and a new slot takes over. A coroutine is cancelled. A thread cannot be: if it ever returns, its job is
 still acknowledged.
 """
@@ -50,7 +50,7 @@ _Slots: TypeAlias = dict[asyncio.Task[None], _Slot]
 
 
 class Workers:
-    """See the module."""
+    """Calls a handler for the jobs of a queue, several at a time."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""TableFollower: keeps a table's store as new as its topic."""
+"""The consumer that feeds a table."""
 
 from __future__ import annotations
 
@@ -30,12 +30,13 @@ _CLUSTER_ID_WAIT_MS: Final = 2000
 
 
 class TableFollower:
-    """See the module.
+    """Keeps a table's store up to date with its topic.
 
     - `positions`: the store has every record of a partition before that offset, and none after it.
-    - `_whole_at`: compaction took records out before `positions`, since their keys have newer ones. Those
-      come before this offset; until then a key may seem to be missing.
-    - It begins again if it may have missed a record: a delete among them would stay unknown for ever.
+    - `_whole_at`: compaction removed records before `positions` because their keys have newer records. Those
+      precede this offset; until it is reached, a key may appear to be missing.
+    - It restarts from the beginning if it may have missed a record, since a missed tombstone is never
+      noticed.
     """
 
     def __init__(self, connection: Connection, topic: str, store: Store) -> None:

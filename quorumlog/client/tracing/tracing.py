@@ -1,4 +1,4 @@
-"""Tracing: makes the spans of one client."""
+"""Client tracing."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from quorumlog.proto.protocol import SPAN_SCHEMA
 
 
 class Tracing:
-    """See the module."""
+    """Creates the spans of one client."""
 
     def __init__(self, provider: TracerProvider, client_id: str) -> None:
         """`provider`: the program's. It decides which spans are sampled."""

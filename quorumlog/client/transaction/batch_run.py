@@ -1,9 +1,9 @@
-"""BatchRun: handles one batch of records for process(), and commits what is finished in steps.
+"""Batch processing for process().
 
     partition 0   done done done | running  done  waiting       a step has the records before each `|`:
     partition 1   done | running  done                          their results and offsets, in one transaction
 
-Results behind a `|` are kept for a later step. If the run ends first they are dropped, and those records are
+Results after a `|` are kept for a later step. If the run ends first, they are discarded and those records are
 redelivered.
 """
 
@@ -58,12 +58,12 @@ class Work(Protocol):
 
 
 class BatchRun:
-    """See the module.
+    """Processes one batch of records, and commits the finished ones in steps.
 
-    - The group's committed offsets alone say which outcomes are written. A commit that was cancelled or
-      not answered is resolved before the next one, so nothing is written twice.
-    - No handler starts during a commit: one that blocks the event loop would hold it up.
-    - Before the run returns, the consumer is rewound to the first record that is not committed.
+    - Only the group's committed offsets determine which outcomes are written. A commit that was cancelled or
+      got no response is resolved before the next one, so nothing is written twice.
+    - No handler starts during a commit: one that blocks the event loop would delay it.
+    - Before the run returns, the consumer is rewound to the first uncommitted record.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Content: the records and conditions of one transaction, gathered, then encoded."""
+"""The content of a transaction."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Placed(NamedTuple):
 
 @dataclass(slots=True)
 class Content:
-    """See the module. Everything here fits into one transaction."""
+    """Collects and encodes records and conditions. Its content always fits into one transaction."""
 
     records: list[Sent] = field(default_factory=list)
     guards: list[service_pb2.TransactGuard] = field(default_factory=list)

@@ -1,11 +1,11 @@
-"""Transactor: one producer identity that makes transactions, one after another.
+"""The client side of the transaction protocol.
 
     open -> epoch, and the last transaction that the cluster has applied
     commit: number n -> applied | refused, without a trace | unknown
 
-An answer can be lost: the caller gave up, or a refusal came after an attempt without an answer. Then the next
-step is to open the producer again. That fences whatever is still on its way, and the response says whether
-number n was applied: an unknown outcome becomes known.
+The outcome is unknown if the caller gave up, or if a refusal followed an attempt that got no response. The
+producer is then reopened. That fences any request still in flight, and the response says whether number n was
+applied.
 """
 
 from __future__ import annotations
@@ -62,10 +62,10 @@ class _Identity:
 
 
 class Transactor:
-    """See the module.
+    """Commits transactions sequentially under one producer identity.
 
-    - One call is under way at a time.
-    - `pending` is a transaction without a known outcome: nothing is sent before it is known.
+    - One call is in flight at a time.
+    - `pending` is a transaction with an unknown outcome. Nothing is sent until it is resolved.
     """
 
     def __init__(self, connection: Connection, name: str = "") -> None:

@@ -1,4 +1,4 @@
-"""ClientConnection: a connection to one node over the fast wire."""
+"""The client side of a fast wire connection."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _scratch = _Scratch()
 
 
 class ClientConnection(WireConnection, asyncio.BufferedProtocol):
-    """See the module. `ended` is called once, with itself."""
+    """A fast wire connection to one node. `ended` is called once, with the connection as its argument."""
 
     def __init__(self, address: str, hello: bytes, ended: Callable[[ClientConnection], None]) -> None:
         """`address`: of the node as the rest of the client knows it, for errors."""

@@ -1,8 +1,8 @@
-"""WireLink: the link over the fast wire to each node that has it, and over gRPC to the others.
+"""Selection of the transport for each node.
 
-The first request to a node goes over gRPC. Nodes tell in their status where their fast wire is; the link
-connects there in the background. It goes over gRPC until it is through, or if it never is: a firewall may let
-only one port pass.
+The first request to a node uses gRPC. A node advertises its fast wire address in its status, and the link
+connects to it in the background. Requests use gRPC until that succeeds, which may be never if a firewall
+allows only one port.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _LATE_S: Final = 0.2  # how long calls wait for the first connection that is bei
 
 
 class WireLink:
-    """See the module and Link."""
+    """A Link that uses the fast wire for nodes that offer it, and gRPC for the others."""
 
     def __init__(self, client_id: str, tls: Tls | None) -> None:
         """Raises UnknownOption if the TLS files cannot be read."""

@@ -1,4 +1,4 @@
-"""Locator: finds the offsets where a consumer begins and ends, by asking the cluster."""
+"""Offset lookups for consumers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quorumlog.proto.token import NO_TOKEN, Token
 
 
 class Locator:
-    """See the module. It asks with the consumer's consistency, and the replica that the consumer reads."""
+    """Looks up a consumer's start and end offsets, with its consistency and on the replica that it reads."""
 
     def __init__(self, connection: Connection, options: ConsumerOptions, replicas: ReplicaChoice) -> None:
         self._connection = connection

@@ -1,4 +1,4 @@
-"""Reader: fetches one partition into a consumer's core, over as many streams as it takes."""
+"""The fetch loop of one partition."""
 
 from __future__ import annotations
 
@@ -57,7 +57,10 @@ class Fetching:
 
 
 class Reader:
-    """See the module. Retries at any replica within the client's `request_timeout_ms`."""
+    """Fetches one partition into a consumer's core, reopening the stream as needed.
+
+    It retries on any replica within the client's `request_timeout_ms`.
+    """
 
     def __init__(self, fetching: Fetching, cursor: AnyCursor) -> None:
         self._fetching = fetching

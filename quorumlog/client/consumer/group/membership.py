@@ -1,7 +1,7 @@
-"""Membership: a consumer's part in its group.
+"""Group membership of a consumer.
 
-The leader gives it partitions and takes them back; in a queue, records. When the stream to the leader breaks,
-it opens another. Reading goes on meanwhile, for as long as the last answered heartbeat allows.
+The leader assigns and revokes partitions, or records in a queue. When the stream to the leader breaks, the
+member opens another. Reading continues meanwhile, as long as the last acknowledged heartbeat allows.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ H = TypeVar("H", bound=Holdings)
 
 
 class Membership(Generic[H]):
-    """See the module. Used on the client's event loop. After a start that failed it is of no use."""
+    """Keeps a consumer in its group. Runs on the client's event loop; unusable after a failed start."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""MemberPartitions: what a consumer has of its group's topics, and up to where it has committed them."""
+"""The partition assignment of a group member."""
 
 from __future__ import annotations
 
@@ -48,12 +48,12 @@ class DetailedClaim(Claim):
 
 
 class MemberPartitions:
-    """See the module.
+    """Tracks a member's assigned partitions and their committed offsets.
 
-    - A commit names the grant that the partition came with. After a seek of the group, or if another consumer
-      has the partition, there is a newer grant, and the commit is refused.
-    - Records that the user has got and can no longer commit are told by the next commit, once.
-    - While the outcome of a transaction with this consumer's offsets is unknown, nothing is given out.
+    - A commit names the assignment (grant) of the partition. A seek of the group or a reassignment creates a
+      newer one, and the commit is refused.
+    - Delivered records that can no longer be committed are reported once, by the next commit.
+    - No records are delivered while the outcome of a transaction with this consumer's offsets is unknown.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""GroupReading: what a consumer reads for its group, and up to where the records are done."""
+"""Reading as a member of a consumer group."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from quorumlog.proto.token import Token
 
 
 class GroupReading:
-    """See the module. A record is done when the user comes back for the next one."""
+    """Tracks what a consumer reads for its group, and which records are processed.
+
+    A record counts as processed when the user requests the next one.
+    """
 
     def __init__(self, core: ConsumerCore[Any, Any], follow: Callable[[], None], on_gap: OnGap) -> None:
         """`follow` carries out the core's effects."""

@@ -1,4 +1,4 @@
-"""MemberStream: a member's stream to the leader of its group, through any node."""
+"""The stream between a group member and the leader."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LATE_S: Final = 0.05  # a timer that fires so much too late shows that the event
 
 
 class MemberStream:
-    """See the module. One object serves all streams of a member, one after the other."""
+    """Connects a member to the leader through any node. One object serves all its successive streams."""
 
     def __init__(
         self,

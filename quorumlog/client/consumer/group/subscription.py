@@ -1,4 +1,4 @@
-"""Subscription: the topics of a consumer in a group, by name, by pattern and by regular expression."""
+"""Topic subscriptions of group consumers."""
 
 from __future__ import annotations
 
@@ -46,10 +46,10 @@ async def why_unreadable(
 
 
 class Subscription:
-    """See the module.
+    """The topics that a group consumer selects by name, pattern or regular expression.
 
-    The cluster matches patterns, in which `*` stands for any characters. Regular expressions are matched
-    here: one that takes for ever must not hold up a node. So are patterns, once access control has
+    The cluster matches patterns, in which `*` stands for any characters. The client matches regular
+    expressions, so that a slow one cannot block a node. It also matches patterns once access control has
     refused them as a whole.
     """
 
