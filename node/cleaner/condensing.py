@@ -1,4 +1,4 @@
-"""Condensing in a process of its own: it shares no interpreter with the node, and leaves no memory behind."""
+"""Runs rewrites in a child process, which has its own interpreter and frees its memory on exit."""
 
 from __future__ import annotations
 

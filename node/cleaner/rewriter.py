@@ -195,7 +195,7 @@ class Rewriter:
         return written
 
     def _is_wanted(self, rewrite: Rewrite) -> bool:
-        """A compaction counts only under the settings that it began with: the lag may have been raised."""
+        """Return whether a compaction's settings still hold: the lag may have been raised since it began."""
         topic = self._machine.topics.with_id(rewrite.topic.topic_id)
         archived = self._machine.archives.topics.get(rewrite.topic.topic_id, NOT_ARCHIVED)
         if topic is None or archived.raft_index != rewrite.topic.archived.raft_index:

@@ -97,7 +97,7 @@ class Survey:
         return facts
 
     def unremoved(self) -> dict[int, int]:
-        """Return by topic id how far the redactions are gone from replaced files that are still here."""
+        """Return, by topic id, how far redactions are erased from replaced files still on disk."""
         through: dict[int, int] = {}
         for sum_ in self._log.archive.differences.unlisted & self._origins.keys():
             topic_id, index = self._origins[sum_]

@@ -116,7 +116,7 @@ class Logins:
         return user is not None and user.version == certified.identity.user_version
 
     def _begin(self, authorization: str, peer: str) -> asyncio.Task[Certified | None]:
-        """Only attempts within the limits are audited: strangers must not flush the audit log."""
+        """Audit only attempts within the limits: unauthenticated clients must not flush the audit log."""
         credentials = credentials_in(authorization)
         if credentials is None:
             if self._attempts.begin(peer, "", self._clock()):
