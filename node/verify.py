@@ -27,7 +27,7 @@ from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.raft.base.errors import DamagedHardState
-from quorumlog.raft.engine.hard_state import load
+from quorumlog.raft.hard_state import load
 from quorumlog.storage.archive.archive import Archive, archive_file, no_archive
 from quorumlog.storage.check import LogCheck, Neighbours, Source, Steps, check_index, check_state, check_view
 from quorumlog.storage.errors import CannotOpen, Damaged

@@ -7,9 +7,9 @@ from typing import Final, NoReturn
 from quorumlog.proto.birth_id import birth_id_of, may_be_same
 from quorumlog.raft.base.errors import EXIT_DAMAGED, Fatal
 from quorumlog.raft.base.peer_identity import PeerIdentity
-from quorumlog.raft.engine.state_search import WHY_NOT_VOTING
-from quorumlog.raft.site import Site
-from quorumlog.raft.upkeep.confirmation_exchange import ConfirmationExchange
+from quorumlog.raft.context import Site
+from quorumlog.raft.maintenance.confirmation_exchange import ConfirmationExchange
+from quorumlog.raft.snapshot_loader import WHY_NOT_VOTING
 
 _OTHER_CLUSTER: Final = (
     "another cluster of the same name, or restored from another backup: "

@@ -9,10 +9,9 @@ from typing import Final, NamedTuple
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import PeerMessage, StaleTerm
 from quorumlog.raft.base.short import Short
-from quorumlog.raft.replication.patience import Patience
-from quorumlog.raft.site import Site
+from quorumlog.raft.context import Site
+from quorumlog.raft.election import Patience, VoteRoom
 from quorumlog.raft.steady import Steady
-from quorumlog.raft.upkeep.vote_room import VoteRoom
 
 Handler = Callable[[str, int, PeerMessage, Buffer | None], None]  # peer, session, message, attachment
 

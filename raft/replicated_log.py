@@ -12,7 +12,7 @@ from typing import Protocol
 from quorumlog.proto.entry_pb2 import Member
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.base.status import PeerState, RaftCounters, RaftStatus, Role
-from quorumlog.raft.replication.proposal_set import Outcome
+from quorumlog.raft.proposals import Outcome
 from quorumlog.storage.log import Log
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 
-from quorumlog.raft.engine.membership import Configuration
-from quorumlog.raft.replication.leader import Leader
-from quorumlog.raft.site import Site
-from quorumlog.raft.upkeep.confirmations import Confirmations
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+from quorumlog.raft.maintenance.confirmations import Confirmations
+from quorumlog.raft.membership import Configuration
 
 logger = logging.getLogger(__name__)
 

@@ -1,4 +1,6 @@
-"""Schedule: when a replica's tick is due, and which of its parts then look for work.
+"""Part: a piece of a replica to which time brings work.
+
+Schedule: when a replica's tick is due, and which of its parts then look for work.
 
 Nothing is polled. Each deadline follows from the state of its part, and any event may bring one forward, so
 a shell asks after each event. Most events concern replication alone. So a tick does all of that, and looks at
@@ -8,10 +10,31 @@ the other parts at most every LOOK_S.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, Protocol
 
-from quorumlog.raft.base.part import Part, tick_due
+
+class Part(Protocol):
+    """One verb for timed work.
+
+    - `deadline` follows from the state at each moment. So no timer has to be cancelled or moved: an event
+      that changes the state changes the deadline with it.
+    - After `tick(now)` the deadline lies after `now`; otherwise the same work would be due again at once.
+    """
+
+    def deadline(self) -> float:
+        """Return when `tick` is due; math.inf: there is nothing to wait for."""
+
+    def tick(self, now: float) -> None:
+        """Do the work that is due."""
+
+
+def tick_due(parts: Iterable[Part], now: float) -> None:
+    """Call the parts whose deadline has come, and no others."""
+    for part in parts:
+        if part.deadline() <= now:
+            part.tick(now)
+
 
 LOOK_S: Final = 0.01
 

@@ -26,7 +26,7 @@ ROWS = {
     "quotas": "node.machine.settings:MAX_QUOTAS",
     "request or response": "proto.protocol:MESSAGE_BYTES_MAX",
     "batches in a request": "proto.protocol:PRODUCE_BATCHES_MAX",
-    "members of a cluster, including learners": "raft.engine.membership:MEMBERS_MAX",
+    "members of a cluster, including learners": "raft.membership:MEMBERS_MAX",
 }
 KAFKA_ROWS = {
     "request": "node.kafka.connection:FRAME_BYTES_MAX",

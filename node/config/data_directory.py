@@ -30,8 +30,8 @@ from pathlib import Path
 from typing import Final
 
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.raft.engine.hard_state import HardState
-from quorumlog.raft.upkeep import confirmation_file as recorder
+from quorumlog.raft.hard_state import HardState
+from quorumlog.raft.maintenance import confirmation_file as recorder
 from quorumlog.storage.descriptor_reserve import ReservedFiles
 from quorumlog.storage.files import FileSystem, read_file, replace_file
 from quorumlog.storage.log import Log

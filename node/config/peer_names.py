@@ -23,7 +23,7 @@ from quorumlog.node.config.parse import Address, BadValue, parse_members
 
 SCHEME: Final = "dns:"
 _PODS: Final = 3  # the first members, if only a service is named
-_MEMBERS_MAX: Final = 32  # as in raft/engine/membership.py
+_MEMBERS_MAX: Final = 32  # as in raft/membership.py
 _EXPECTED: Final = (
     "names such as dns:n{1..3}.example:9651, or a headless service: dns:quorumlog-headless:9651"
 )

@@ -10,7 +10,7 @@ import pytest
 
 import quorumlog
 from quorumlog.client import Client, QuorumlogError
-from quorumlog.raft.replication.member_changes import MemberChanges
+from quorumlog.raft.member_changes import MemberChanges
 from tests.cluster.test_backup import quorumlog as run
 from tests.conftest import StartCluster
 from tests.previous import COMMITS

@@ -16,8 +16,7 @@ from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.checksum import crc32c
-from quorumlog.raft.upkeep import retention
-from quorumlog.raft.upkeep.copying import archive_keeper
+from quorumlog.raft.maintenance import archive_keeper, retention
 from quorumlog.storage.errors import Damaged
 from tests.embedded.test_redactions import cleaner_of, group_of, passes, redact, send, values
 from tests.model.kafka import send_as_kafka

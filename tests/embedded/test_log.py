@@ -26,8 +26,8 @@ from quorumlog.client import (
 )
 from quorumlog.local.addresses import free_ports
 from quorumlog.node.config.data_directory import open_directory
-from quorumlog.raft.engine import membership
-from quorumlog.raft.engine.membership import Member, decode, encode
+from quorumlog.raft import membership
+from quorumlog.raft.membership import Member, decode, encode
 from tests.embedded.conftest import Open
 from tests.support.waiting import UNIT_S
 

@@ -8,7 +8,7 @@ import pytest
 import quorumlog
 from quorumlog.node.cleaner import cleaner
 from quorumlog.raft import consensus
-from quorumlog.raft.upkeep import retention
+from quorumlog.raft.maintenance import retention
 from tests.embedded.test_cleaning import SETTINGS, purge
 from tests.embedded.test_redactions import cleaner_of, group_of, passes, values
 from tests.node.test_compaction import until

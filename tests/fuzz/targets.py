@@ -41,7 +41,7 @@ from quorumlog.proto.wire import frames as client_wire
 from quorumlog.proto.wire.frames import Splitter
 from quorumlog.raft.base.errors import DamagedHardState
 from quorumlog.raft.base.short import expand
-from quorumlog.raft.engine.hard_state import Saved
+from quorumlog.raft.hard_state import Saved
 from quorumlog.raft.network.wire import ATTACHMENT_BYTES_MAX, Decoder, WireError, encode
 from quorumlog.storage.errors import Damaged, UnknownVersion, WrongIdentity
 from quorumlog.storage.format import (

@@ -10,8 +10,7 @@ from unittest.mock import patch
 
 from quorumlog.node.cleaner import compaction_steps, condensing, planner
 from quorumlog.proto.deadline import Deadline
-from quorumlog.raft import consensus
-from quorumlog.raft.engine import engine
+from quorumlog.raft import consensus, engine
 from quorumlog.storage.archive.condense import condense_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.segment_directory import SegmentDirectory

@@ -14,7 +14,7 @@ _READS: Final = ("tests/raft", "tests/node/test_consume.py", "tests/simulation/t
 REVIEWED: Final[Sequence[Mutant]] = (
     Mutant(
         name="a-state-over-a-log-that-holds-it",
-        path="raft/replication/snapshot_receiver.py",
+        path="raft/snapshot.py",
         function="SnapshotReceiver._is_needless",
         before="return self._journal.term_at(message.base - 1) == message.previous_term",
         after="return False",
@@ -23,7 +23,7 @@ REVIEWED: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-learner-promoted-too-early",
-        path="raft/replication/member_changes.py",
+        path="raft/member_changes.py",
         function="MemberChanges._is_ready",
         before="return self._leader.is_level(learner) and self._leader.holds(learner, self._current.index)",
         after="return True",
@@ -32,7 +32,7 @@ REVIEWED: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-claim-from-any-session",
-        path="raft/replication/follower.py",
+        path="raft/follower.py",
         function="Follower.is_current",
         before=" and self._sessions.get(claim.leader_id) == claim.session",
         after="",
@@ -60,7 +60,7 @@ REVIEWED: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-read-round-counts-an-older-echo",
-        path="raft/replication/leader.py",
+        path="raft/leader.py",
         function="Leader.next_round",
         before="return self._round + 1",
         after="return self._round",
@@ -78,7 +78,7 @@ REVIEWED: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-vote-although-a-leader-is-heard",
-        path="raft/replication/voting.py",
+        path="raft/election.py",
         function="Voting.on_request",
         before="and self._election.hears_leader",
         after="and False",
@@ -91,7 +91,7 @@ OURS: Final[Sequence[Mutant]] = (
     # Elections and terms.
     Mutant(
         name="a-pre-vote-although-a-leader-is-heard",
-        path="raft/replication/election.py",
+        path="raft/election.py",
         function="Election._would_vote_for",
         before="if self.hears_leader:",
         after="if False:",
@@ -100,7 +100,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-pre-vote-for-a-shorter-log",
-        path="raft/replication/election.py",
+        path="raft/election.py",
         function="Election._would_vote_for",
         before="return theirs >= ours",
         after="return True",
@@ -110,7 +110,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-vote-counted-twice",
-        path="raft/replication/voting.py",
+        path="raft/election.py",
         function="Voting.on_vote",
         before="if (term, peer_id) in self._votes or not",
         after="if not",
@@ -120,7 +120,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-vote-of-an-unbound-directory",
-        path="raft/engine/peers.py",
+        path="raft/peers.py",
         function="Peers.may_elect",
         before="return not member.directory_id or member.directory_id == identity.directory_id",
         after="return True",
@@ -171,7 +171,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-state-of-another-log",
-        path="raft/upkeep/copying/repairer.py",
+        path="raft/maintenance/repairer.py",
         function="Repairer._fits",
         before="if (chunk.previous_term, chunk.previous_chain) == expected:",
         after="if True:",
@@ -182,7 +182,7 @@ OURS: Final[Sequence[Mutant]] = (
     # Replication.
     Mutant(
         name="a-new-session-keeps-what-the-old-one-matched",
-        path="raft/replication/progress.py",
+        path="raft/progress.py",
         function="Progress.restart",
         before="self.match = 0",
         after="pass",
@@ -191,7 +191,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-copy-counted-before-it-is-durable-here",
-        path="raft/replication/leader.py",
+        path="raft/leader.py",
         function="Leader._count",
         before="index = self._durability.countable(progress.match)",
         after="index = progress.match",
@@ -201,7 +201,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="an-answer-claims-what-is-not-durable",
-        path="raft/replication/follower.py",
+        path="raft/follower.py",
         function="Follower._answer",
         before="self._durability.countable(claim.index)",
         after="claim.index",
@@ -210,7 +210,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="held-answers-outlive-their-term",
-        path="raft/replication/follower.py",
+        path="raft/follower.py",
         function="Follower.is_current",
         before="return claim.term == self._engine.term and",
         after="return",
@@ -228,7 +228,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-claim-kept-from-the-session-before",
-        path="raft/replication/follower.py",
+        path="raft/follower.py",
         function="Follower._claim_for",
         before="(claim.leader_id, claim.session, claim.term) != (peer_id, session, term)",
         after="(claim.leader_id, claim.term) != (peer_id, term)",
@@ -278,7 +278,7 @@ OURS: Final[Sequence[Mutant]] = (
     # Members.
     Mutant(
         name="two-changes-of-members-at-once",
-        path="raft/replication/member_changes.py",
+        path="raft/member_changes.py",
         function="MemberChanges._check_free",
         before="if self.is_pending:",
         after="if False:",
@@ -287,7 +287,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-configuration-survives-its-truncation",
-        path="raft/engine/membership.py",
+        path="raft/membership.py",
         function="Members.truncated_from",
         before="self._configurations.pop()",
         after="break",
@@ -297,7 +297,7 @@ OURS: Final[Sequence[Mutant]] = (
     # Reads.
     Mutant(
         name="a-round-of-an-older-term",
-        path="raft/replication/reads.py",
+        path="raft/read_index.py",
         function="Reads.leadership_changed",
         before="self._round = self._request = None",
         after="self._request = None",
@@ -307,7 +307,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="an-answer-to-another-question",
-        path="raft/replication/reads.py",
+        path="raft/read_index.py",
         function="Reads.on_reply",
         before="request is None or (request.number, request.leader_id) != (reply.request, leader_id)",
         after="request is None",
@@ -317,7 +317,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-leader-with-a-hung-disk-leads-on",
-        path="raft/upkeep/disk_watch.py",
+        path="raft/maintenance/disk_watch.py",
         function="DiskWatch.tick",
         before="self._step_down()",
         after="pass",
@@ -360,7 +360,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-failed-append-in-the-caller-s-stack",
-        path="raft/shell/callers.py",
+        path="raft/consensus.py",
         function="Callers.submit",
         before="self._guard.fail(error)",
         after="pass",
@@ -371,7 +371,7 @@ OURS: Final[Sequence[Mutant]] = (
     # Snapshots.
     Mutant(
         name="a-damaged-state-is-installed",
-        path="raft/replication/snapshot_receiver.py",
+        path="raft/snapshot.py",
         function="SnapshotReceiver._collect",
         before="len(incoming.data) == incoming.size and crc32c(incoming.data) != incoming.crc",
         after="False",
@@ -381,7 +381,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-piece-at-another-position-is-taken",
-        path="raft/replication/snapshot_receiver.py",
+        path="raft/snapshot.py",
         function="SnapshotReceiver._collect",
         before="if position != len(incoming.data):",
         after="if False:",
@@ -441,7 +441,7 @@ OURS: Final[Sequence[Mutant]] = (
     # What peers know of a directory.
     Mutant(
         name="what-is-not-committed-is-held-against-a-node",
-        path="raft/replication/leader.py",
+        path="raft/leader.py",
         function="Leader.confirmed",
         before="weak = min(synced, self._engine.commit_index)",
         after="weak = synced",
@@ -450,7 +450,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="what-no-majority-synced-is-held-against-a-node",
-        path="raft/replication/leader.py",
+        path="raft/leader.py",
         function="Leader.confirmed",
         before="return min(weak, self.strict_commit), weak",
         after="return weak, weak",
@@ -460,7 +460,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-clone-condemns-the-node-itself",
-        path="raft/upkeep/confirmations.py",
+        path="raft/maintenance/confirmations.py",
         function="Confirmations.why_refuse",
         before="if _starts(identity.incarnation) <= _starts(verdict.incarnation):",
         after="if False:",
@@ -480,7 +480,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-term-saved-on-a-disk-that-hangs",
-        path="raft/upkeep/vote_room.py",
+        path="raft/election.py",
         function="VoteRoom.has",
         before="if self._would_block():",
         after="if False:",

@@ -26,7 +26,7 @@ from quorumlog.node.config.data_directory import (
     open_directory,
     why_copies_go_unnoticed,
 )
-from quorumlog.raft.upkeep import confirmation_file as recorder
+from quorumlog.raft.maintenance import confirmation_file as recorder
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.log import Log

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorumlog.raft.replication.admission import Admitted, Refused, admit
+from quorumlog.raft.log import Admitted, Refused, admit
 from quorumlog.storage import format as layout
 from quorumlog.storage.frame import Frame
 

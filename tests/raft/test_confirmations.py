@@ -17,10 +17,10 @@ from quorumlog.proto.peer_pb2 import PeerMessage
 from quorumlog.raft.base.errors import EXIT_BUG, EXIT_DAMAGED, Forgotten
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.engine.hard_state import HardState
+from quorumlog.raft.hard_state import HardState
+from quorumlog.raft.maintenance import confirmation_file as recorder
+from quorumlog.raft.maintenance.confirmations import Confirmations, Record, encode
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.upkeep import confirmation_file as recorder
-from quorumlog.raft.upkeep.confirmations import Confirmations, Record, encode
 from quorumlog.storage.log import LogOptions
 from tests.simulation.node import GROUP
 from tests.simulation.script import Cluster, Node

@@ -1,4 +1,4 @@
-"""Every internal of pysyncobj that raft/engine/engine.py leans on is there, in the shape that it leans on."""
+"""Every internal of pysyncobj that raft/engine.py leans on is there, in the shape that it leans on."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 from pysyncobj import SyncObj, SyncObjConf
 from pysyncobj.version import VERSION
 
-from quorumlog.raft.engine import engine as engine_module
+from quorumlog.raft import engine as engine_module
 
 SOURCE = inspect.getsource(SyncObj)
 TREE = ast.parse(textwrap.dedent(SOURCE))
@@ -62,7 +62,7 @@ def test_module_level_name_exists(name: str) -> None:
 
 def test_the_engine_and_everything_around_it_go_by_one_clock() -> None:
     """Its own differs from Python's by up to 0.05 %: a node compares its deadlines with the latter."""
-    program = "import time, quorumlog.raft.consensus, quorumlog.raft.engine.engine as engine\n"
+    program = "import time, quorumlog.raft.consensus, quorumlog.raft.engine as engine\n"
     program += "assert engine.syncobj_module.monotonicTime is time.monotonic"
     subprocess.run([sys.executable, "-c", program], check=True)  # simulations of this process have their own
 
@@ -99,7 +99,7 @@ def test_core_touches_no_internal_that_the_contract_does_not_list() -> None:
 
 
 def test_only_core_imports_pysyncobj() -> None:
-    root = Path(engine_module.__file__).parents[1]
+    root = Path(engine_module.__file__).parent
     importers = [path.name for path in root.rglob("*.py") if "import pysyncobj" in path.read_text()]
     assert importers == ["engine.py"]
 

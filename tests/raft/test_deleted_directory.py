@@ -7,7 +7,7 @@ import pytest
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import EXIT_DIRECTORY_GONE, NotProposed
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.upkeep.upkeep import LOOK_S
+from quorumlog.raft.maintenance.maintenance import LOOK_S
 from tests.simulation.node import DATA, GROUP
 from tests.simulation.script import Cluster, Node
 

@@ -13,7 +13,7 @@ import pytest
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, NoSpace, TransferFailed
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.base.status import Role
-from quorumlog.raft.engine.hard_state import SPARES, HardState
+from quorumlog.raft.hard_state import SPARES, HardState
 from quorumlog.storage import errors as storage_errors
 from quorumlog.storage.log import LogOptions
 from tests.raft.test_repair import grown, up

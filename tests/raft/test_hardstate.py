@@ -9,7 +9,7 @@ import pytest
 
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.raft.base.errors import DamagedHardState
-from quorumlog.raft.engine.hard_state import HardState
+from quorumlog.raft.hard_state import HardState
 from quorumlog.storage.files import OsFiles
 
 DIRECTORY = bytes(range(16))

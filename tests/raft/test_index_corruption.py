@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.raft.engine import recent_frames
+from quorumlog.raft import log as recent_frames
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.format import INDEX_HEADER_BYTES, INDEX_SLOT
 from tests.raft.test_repair import (

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.raft.base.proposal import Proposal
-from quorumlog.raft.replication.leader import Leader
-from quorumlog.raft.replication.progress import Progress
-from quorumlog.raft.replication.proposal_set import ProposalSet
+from quorumlog.raft.leader import Leader
+from quorumlog.raft.progress import Progress
+from quorumlog.raft.proposals import ProposalSet
 from tests.simulation.history import Violation
 from tests.simulation.script import Cluster
 

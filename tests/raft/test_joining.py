@@ -6,9 +6,9 @@ import pytest
 
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto.peer_pb2 import SEGMENT_STATE, FetchSegment
-from quorumlog.raft.replication.proposal_set import Outcome
-from quorumlog.raft.upkeep.copying import script_runner, segment_server
-from quorumlog.raft.upkeep.copying.completer import RETRY_S
+from quorumlog.raft.maintenance import script_runner, segment_server
+from quorumlog.raft.maintenance.backfill import RETRY_S
+from quorumlog.raft.proposals import Outcome
 from quorumlog.storage.check import FileCheck
 from quorumlog.storage.copy import Copy
 from quorumlog.storage.front import Front
@@ -219,7 +219,7 @@ def test_a_segment_is_checked_while_it_arrives(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, is_damaged: bool
 ) -> None:
     """The check never takes missing bytes for damage. A bit that flips on the way costs one attempt."""
-    for module in ("raft.upkeep.copying.script_runner", "raft.upkeep.copying.segment_server"):
+    for module in ("raft.maintenance.script_runner", "raft.maintenance.segment_server"):
         monkeypatch.setattr(f"quorumlog.{module}.CHUNK_BYTES", 1 << 9)
     for name in ("copy.SYNC_BYTES", "check.PIECE_BYTES", "front.PIECE_BYTES"):
         monkeypatch.setattr(f"quorumlog.storage.{name}", 1 << 12)

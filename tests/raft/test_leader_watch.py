@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from quorumlog.raft.upkeep import leader_watch
+from quorumlog.raft.maintenance import leader_watch
 from tests.raft.test_repair import up
 from tests.simulation.script import Cluster
 

@@ -7,9 +7,9 @@ import pytest
 from quorumlog.proto.peer_pb2 import PeerMessage, RequestVote, TimeoutNow
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader, RaftError, TransferFailed
 from quorumlog.raft.base.proposal import Committed
+from quorumlog.raft.read_index import ReadOutcome
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.replication.reads import ReadOutcome
-from quorumlog.raft.replication.transfer import TransferOutcome
+from quorumlog.raft.transfer import TransferOutcome
 from tests.simulation.script import Cluster, Node
 
 

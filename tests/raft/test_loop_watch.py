@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorumlog.raft.base.alarms import Alarm
-from quorumlog.raft.shell.loop_watch import BLOCKED_S, CALM_S, LOOK_S, LoopWatch
+from quorumlog.raft.event_loop import BLOCKED_S, CALM_S, LOOK_S, LoopWatch
 
 
 class Loop:

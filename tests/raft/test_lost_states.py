@@ -10,8 +10,8 @@ import pytest
 
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.base.status import Role
+from quorumlog.raft.maintenance.segment_server import ServedFile
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.upkeep.copying.segment_server import ServedFile
 from quorumlog.storage.errors import StateLost
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log import LogOptions

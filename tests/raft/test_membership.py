@@ -10,9 +10,9 @@ from quorumlog.proto.entry_pb2 import Member, Membership
 from quorumlog.raft.base.errors import MembershipRefused, NotLeader, OutcomeUnknown, RaftError
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.engine.membership import Members, encode
+from quorumlog.raft.membership import Members, encode
+from quorumlog.raft.proposals import Outcome
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.replication.proposal_set import Outcome
 from tests.simulation.script import Cluster, Node
 from tests.support.simulated_disk import SimulatedDisk
 

@@ -15,8 +15,8 @@ from quorumlog.raft.base.errors import Busy
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
-from quorumlog.raft.engine.hard_state import HardState
-from quorumlog.raft.replication.proposal_set import Outcome
+from quorumlog.raft.hard_state import HardState
+from quorumlog.raft.proposals import Outcome
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.log import Log, LogIdentity
 

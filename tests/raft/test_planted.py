@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage, PreVote, ReadIndexReply
-from quorumlog.raft.replication import snapshot_sender
-from quorumlog.raft.replication.reads import ReadOutcome
+from quorumlog.raft import snapshot
+from quorumlog.raft.read_index import ReadOutcome
 from tests.raft.test_leadership import commit, others, settled, up
 from tests.raft.test_snapshots import Pieces, left_behind, settle
 from tests.simulation.script import Cluster
@@ -123,7 +123,7 @@ def test_an_answer_counts_for_the_question_that_it_answers(cluster: Cluster) -> 
 
 
 def test_a_piece_that_comes_twice_is_taken_once(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshot_sender, "PIECE_BYTES", 10)
+    monkeypatch.setattr(snapshot, "PIECE_BYTES", 10)
     pieces = Pieces(cluster)
     _, _, away = left_behind(cluster)
     repeated: list[int] = []

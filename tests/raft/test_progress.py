@@ -7,7 +7,7 @@ from typing import cast
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorumlog.raft.replication.progress import WINDOW_BYTES_MAX, Progress, SnapshotProgress, State
+from quorumlog.raft.progress import WINDOW_BYTES_MAX, Progress, SnapshotProgress, State
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.state import StateFile
 

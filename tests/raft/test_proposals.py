@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from quorumlog.raft import proposals as module
 from quorumlog.raft.base.errors import Busy, Dropped, NotLeader, OutcomeUnknown
 from quorumlog.raft.base.proposal import Committed, Proposal
-from quorumlog.raft.replication import proposal_set as module
-from quorumlog.raft.replication.proposal_set import Outcome, ProposalSet
+from quorumlog.raft.proposals import Outcome, ProposalSet
 
 
 class Caller:

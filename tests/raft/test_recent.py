@@ -8,14 +8,14 @@ import sys
 import pytest
 
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.engine.recent_frames import BYTES_MAX, REST_BYTES, RecentFrames, cost_of
+from quorumlog.raft.log import BYTES_MAX, REST_BYTES, RecentFrames, cost_of
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.frame import Frame
 from tests.simulation.script import Cluster, Node
 
 _FILL = """
 import gc, os, sys
-from quorumlog.raft.engine.recent_frames import BYTES_MAX, RecentFrames
+from quorumlog.raft.log import BYTES_MAX, RecentFrames
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.frame import Frame
 

@@ -14,11 +14,11 @@ import pytest
 
 from quorumlog.proto.peer_pb2 import SEGMENT_LOG, FetchSegment, PeerMessage, SegmentChunk
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, Fatal, TransferFailed
+from quorumlog.raft.maintenance import script_runner, segment_server
+from quorumlog.raft.maintenance.repairer import RETRY_S
+from quorumlog.raft.maintenance.script_runner import REPLY_S
+from quorumlog.raft.maintenance.segment_server import CHUNK_BYTES
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.upkeep.copying import script_runner, segment_server
-from quorumlog.raft.upkeep.copying.repairer import RETRY_S
-from quorumlog.raft.upkeep.copying.script_runner import REPLY_S
-from quorumlog.raft.upkeep.copying.segment_server import CHUNK_BYTES
 from quorumlog.storage.errors import Damaged
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log import LogOptions

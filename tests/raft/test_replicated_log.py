@@ -10,7 +10,7 @@ import pytest
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
-from quorumlog.raft.engine.hard_state import HardState
+from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.replicated_log import ReplicatedLog
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.log import Log, LogIdentity

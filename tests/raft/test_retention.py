@@ -12,8 +12,8 @@ import pytest
 from quorumlog.node.config.retention_limits import KEEP_EVERYTHING, RetentionLimits
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.proposal import Committed
+from quorumlog.raft.maintenance.retention import PATIENCE_S, RetentionClock
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.upkeep.retention import PATIENCE_S, RetentionClock
 from quorumlog.storage.errors import Damaged
 from tests.simulation.script import Cluster, Faults, Node
 

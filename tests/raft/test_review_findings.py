@@ -6,10 +6,10 @@ import pytest
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.peer_pb2 import PeerMessage, PreVote, ReadIndex
+from quorumlog.raft import read_index as reads
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.replication import reads
-from quorumlog.raft.replication.reads import ReadOutcome
-from quorumlog.raft.replication.transfer import TransferOutcome
+from quorumlog.raft.read_index import ReadOutcome
+from quorumlog.raft.transfer import TransferOutcome
 from tests.raft.test_membership import add, is_voter, join, remove, settled, up, write
 from tests.simulation.script import Cluster, Node
 

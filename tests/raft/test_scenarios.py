@@ -9,12 +9,12 @@ import pytest
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, PeerMessage, RequestVote, Vote
+from quorumlog.raft import applier
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, Dropped, NoSpace, NotLeader, OutcomeUnknown
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.base.status import Role
+from quorumlog.raft.progress import State
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.replication import applier
-from quorumlog.raft.replication.progress import State
 from quorumlog.storage.errors import Damaged
 from tests.simulation.script import Cluster, Faults, Node
 

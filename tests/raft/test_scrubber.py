@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorumlog.raft.upkeep import scrubber
+from quorumlog.raft.maintenance import scrubber
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.scrub import Scrub
 from tests.raft.test_repair import grown, spoil, up

@@ -9,12 +9,12 @@ from functools import partial
 import pytest
 
 from quorumlog.proto.peer_pb2 import InstallSnapshot, PeerMessage
+from quorumlog.raft import snapshot
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, OutcomeUnknown
 from quorumlog.raft.base.proposal import Committed
+from quorumlog.raft.progress import State
 from quorumlog.raft.replica import Replica
-from quorumlog.raft.replication import snapshot_receiver, snapshot_sender
-from quorumlog.raft.replication.progress import State
 from quorumlog.storage.frame import BadFrame
 from tests.raft.test_membership import add, is_voter, join, settled
 from tests.simulation.drops import start_at
@@ -141,7 +141,7 @@ class Pieces:
 @pytest.fixture
 def pieces(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Pieces:
     """States go out in pieces so small that they are many."""
-    monkeypatch.setattr(snapshot_sender, "PIECE_BYTES", 10)
+    monkeypatch.setattr(snapshot, "PIECE_BYTES", 10)
     return Pieces(cluster)
 
 
@@ -187,7 +187,7 @@ def test_an_install_survives_the_death_of_either_node_at_any_piece(victim: str, 
         cluster = Cluster(3, seed=number)
         cluster.start()
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(snapshot_sender, "PIECE_BYTES", 10)
+            patch.setattr(snapshot, "PIECE_BYTES", 10)
             pieces = Pieces(cluster)
             leader, _, away = left_behind(cluster)
             node = leader if victim == "sender" else away
@@ -490,7 +490,7 @@ def test_nonsense_ends_the_connection(cluster: Cluster, wrong: str) -> None:
     message = InstallSnapshot(base=1000, previous_base=900, size=10, position=0)
     piece = b"x" * 11
     if wrong == "size":
-        message.size = snapshot_receiver.STATE_BYTES_MAX + 1
+        message.size = snapshot.STATE_BYTES_MAX + 1
     elif wrong == "previous_base":
         message.previous_base = 1000
     told = PeerMessage(term=up(leader).engine.term, install_snapshot=message)

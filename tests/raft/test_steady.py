@@ -10,7 +10,7 @@ import pytest
 from quorumlog.proto.peer_pb2 import PeerMessage
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.base.short import SMALL_BYTES
-from quorumlog.raft.engine.durability import Durability
+from quorumlog.raft.durability import Durability
 from quorumlog.raft.steady import CALM_COUNT
 from tests.raft.test_membership import settled, up
 from tests.simulation.history import Violation

@@ -25,7 +25,7 @@ from tests.simulation.process import install, stage
 from tests.simulation.true_time import TrueTime
 
 if TYPE_CHECKING:
-    from quorumlog.raft.replication.proposal_set import Outcome
+    from quorumlog.raft.proposals import Outcome
 
 SMALL_LOG = LogOptions(segment_bytes=64 << 10, segment_entries=200, reserve_bytes=64 << 10)
 

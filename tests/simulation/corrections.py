@@ -25,12 +25,12 @@ from quorumlog.node.machine import commands
 from quorumlog.node.machine.group import offsets, ownership, settles
 from quorumlog.node.machine.producer import producers, transactions
 from quorumlog.node.raft_group import freshness as consistency
-from quorumlog.raft.engine import durability, journal, membership, peers
-from quorumlog.raft.engine import hard_state as hardstate
-from quorumlog.raft.replication import follower, reads, snapshot_receiver
-from quorumlog.raft.replication.admission import Admitted, LogView, Refused, admit
-from quorumlog.raft.upkeep import confirmations
-from quorumlog.raft.upkeep.copying import archive_keeper, file_spreader
+from quorumlog.raft import durability, follower, membership, peers, snapshot
+from quorumlog.raft import hard_state as hardstate
+from quorumlog.raft import log as journal
+from quorumlog.raft import read_index as reads
+from quorumlog.raft.log import Admitted, LogView, Refused, admit
+from quorumlog.raft.maintenance import archive_keeper, archive_replicator, confirmations
 from quorumlog.storage import recovery, stamp
 from quorumlog.storage.frame import Frame
 
@@ -227,7 +227,7 @@ def _sessions_do_not_wait() -> Sequence[Patch]:
 
 
 def _stale_snapshots_are_installed() -> Sequence[Patch]:
-    return [(snapshot_receiver.SnapshotReceiver, "_is_needless", lambda self, message: False)]
+    return [(snapshot.SnapshotReceiver, "_is_needless", lambda self, message: False)]
 
 
 def _repeats_are_appended() -> Sequence[Patch]:
@@ -357,7 +357,7 @@ def _tombstones_go_early() -> Sequence[Patch]:
 
 def _files_are_named_early() -> Sequence[Patch]:
     """A leader lets all nodes read files that only it has, and loses its disk."""
-    return [(file_spreader.FileSpreader, "_is_done", lambda *_: True)]
+    return [(archive_replicator.FileSpreader, "_is_done", lambda *_: True)]
 
 
 def _files_go_early() -> Sequence[Patch]:

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.alarms import Alarm
-from quorumlog.raft.replication.progress import State
-from quorumlog.raft.upkeep.copying.repairer import place_in_queue
+from quorumlog.raft.maintenance.repairer import place_in_queue
+from quorumlog.raft.progress import State
 
 if TYPE_CHECKING:
     from quorumlog.raft.replica import Replica

@@ -36,7 +36,7 @@ from quorumlog.raft.base.errors import (
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
-from quorumlog.raft.engine.hard_state import HardState
+from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed
 from quorumlog.storage.frame import Frame

@@ -29,10 +29,10 @@ from quorumlog.node.service.group.queue import keeper as queue_keeper
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.invariants import enforce
 from quorumlog.raft import consensus as consensus_module
+from quorumlog.raft import engine as engine_module
+from quorumlog.raft import event_loop
 from quorumlog.raft import replica as replica_module
-from quorumlog.raft.engine import engine as engine_module
 from quorumlog.raft.network import transport as transport_module
-from quorumlog.raft.shell import ticker
 from quorumlog.storage import keyring
 from quorumlog.storage.archive.condense import condense_all
 from quorumlog.storage.archive.order import CondenseOrder, Outcome
@@ -202,7 +202,7 @@ def install() -> None:
     """Put the stand-ins in place, and check invariants after every change."""
     clocks = SimpleNamespace(monotonic=monotonic, time_ns=time_ns)
     randomness = Randomness()
-    consensus_module.time = ticker.time = clocks  # type: ignore[assignment]
+    consensus_module.time = event_loop.time = clocks  # type: ignore[assignment]
     consensus_module.ThreadWorker = _worker  # type: ignore[assignment, misc]
     replica_module.Steady = CountedSteady
     transport_module.Acceptor = _acceptor  # type: ignore[assignment, misc]

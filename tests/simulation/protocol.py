@@ -24,7 +24,7 @@ from weakref import WeakKeyDictionary
 from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage
 
 if TYPE_CHECKING:
-    from quorumlog.raft.engine.membership import Configuration
+    from quorumlog.raft.membership import Configuration
     from tests.simulation.cluster import Cluster
     from tests.simulation.network import End
     from tests.simulation.node import Node

@@ -16,9 +16,8 @@ from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, Quorumlo
 from quorumlog.node.cleaner import cleaner, compaction_steps, planner
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.raft import steady
+from quorumlog.raft import snapshot, steady
 from quorumlog.raft.config import DAY_S
-from quorumlog.raft.replication import snapshot_sender
 from quorumlog.storage.log import LogOptions
 from tests.simulation.bit_rot import BitRot, has_bit_rot
 from tests.simulation.clients import ATTEMPT_TIMEOUT_S, Censor, Client, Consumer, Producer
@@ -40,7 +39,7 @@ CLEANER_PAUSE_S: Final = cleaner.PAUSE_S
 LEAST_BYTES: Final = planner.COMPACT_BYTES
 STEP_SIZES: Final = compaction_steps.GROUP_BYTES, planner.STEP_S
 FRONT_BYTES: Final = planner.FREED_BYTES
-PIECE_BYTES: Final = snapshot_sender.PIECE_BYTES
+PIECE_BYTES: Final = snapshot.PIECE_BYTES
 CALM_COUNT: Final = steady.CALM_COUNT
 # Once everything heals: until a node leads and a write is acknowledged; until all nodes are level.
 SERVES_WITHIN_S: Final = 10.0
@@ -130,7 +129,7 @@ class Run:
             cluster.log_options = replace(cluster.log_options, segment_entries=draw.choice((5, 10)))
         if self.mix == "snapshots":
             cluster.retention = RetentionLimits(draw.choice((1, 20_000)))
-            snapshot_sender.PIECE_BYTES = draw.choice((32, 128))
+            snapshot.PIECE_BYTES = draw.choice((32, 128))
         if self.mix == "retries":  # bursts fill a producer's window
             cluster.batch_bytes, cluster.burst_count = 1, 8
         if self.mix == "clocks":  # the limit is the log's for even seeds, and the topic's for odd ones
@@ -154,7 +153,7 @@ class Run:
         except Violation as violation:
             self.outcome.violation = str(violation)
         finally:
-            snapshot_sender.PIECE_BYTES, steady.CALM_COUNT = PIECE_BYTES, CALM_COUNT
+            snapshot.PIECE_BYTES, steady.CALM_COUNT = PIECE_BYTES, CALM_COUNT
         self._sum_up(time.process_time() - began)
         return self.outcome
 

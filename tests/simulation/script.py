@@ -18,7 +18,7 @@ from quorumlog.proto.entry import command_fragment, parse_entry
 from quorumlog.proto.peer_pb2 import PeerMessage
 from quorumlog.raft.base.errors import EXIT_BUG, NotProposed
 from quorumlog.raft.base.proposal import Committed, Proposal
-from quorumlog.raft.replication.proposal_set import Outcome
+from quorumlog.raft.proposals import Outcome
 from quorumlog.storage import format as layout
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import LogOptions

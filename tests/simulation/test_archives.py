@@ -13,8 +13,7 @@ import pytest
 from quorumlog.client import DeletesMissed
 from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.raft.upkeep import retention
-from quorumlog.raft.upkeep.copying import archive_keeper
+from quorumlog.raft.maintenance import archive_keeper, retention
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.storage.log import LogOptions
 from tests.simulation.cluster import Cluster

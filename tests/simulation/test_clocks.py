@@ -10,7 +10,7 @@ import pytest
 
 from quorumlog.node.raft_group.stopwatch import Stopwatch
 from quorumlog.proto import service_pb2
-from quorumlog.raft.upkeep import retention
+from quorumlog.raft.maintenance import retention
 from tests.simulation.cluster import Cluster
 from tests.simulation.program import Program
 from tests.simulation.run import TOPIC, rewind, run

@@ -9,8 +9,8 @@ from typing import Final
 import pytest
 
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.raft.base.part import Part
 from quorumlog.raft.replica import Replica
+from quorumlog.raft.schedule import Part
 from quorumlog.raft.steady import Steady
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log import LogOptions

@@ -3,7 +3,7 @@
 import pytest
 
 from quorumlog.node.cleaner import cleaner, planner, rewriter
-from quorumlog.raft.upkeep.copying import script_runner, segment_server
+from quorumlog.raft.maintenance import script_runner, segment_server
 from tests.simulation.run import TOPIC
 from tests.simulation.test_archives import Compacted, _eager  # noqa: F401 - an autouse fixture
 

@@ -15,8 +15,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from quorumlog.node.machine.clock_changes import CLOCK_LEVEL
-from quorumlog.raft.replication.cluster_clock import TOLERANCE_MS
-from quorumlog.raft.upkeep.retention import CATCH_UP
+from quorumlog.raft.cluster_clock import TOLERANCE_MS
+from quorumlog.raft.maintenance.retention import CATCH_UP
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster

@@ -8,8 +8,8 @@ from typing import Any, SupportsIndex
 
 import pytest
 
-from quorumlog.raft.replication.cluster_clock import ClusterClock
-from quorumlog.raft.upkeep.retention import Retention
+from quorumlog.raft.cluster_clock import ClusterClock
+from quorumlog.raft.maintenance.retention import Retention
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.derived_files import DerivedFiles
 from quorumlog.storage.errors import NotHere

@@ -28,9 +28,9 @@ from quorumlog.raft.base.machine import Machine
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.base.stages import Stage
 from quorumlog.raft.base.status import PeerState, RaftCounters, RaftStatus, Role, ScrubStatus
-from quorumlog.raft.engine.membership import encode
-from quorumlog.raft.replication.proposal_set import Outcome
-from quorumlog.raft.shell.loop_watch import LoopWatch
+from quorumlog.raft.event_loop import LoopWatch
+from quorumlog.raft.membership import encode
+from quorumlog.raft.proposals import Outcome
 from quorumlog.storage.format import KIND_COMMANDS, KIND_MEMBERSHIP, KIND_NO_OP, STARTS_SEGMENT
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log

@@ -1,0 +1,116 @@
+"""Applier: applies committed entries to the state machine, in order, a bounded amount per tick."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+from quorumlog.storage import format as layout
+from quorumlog.storage.errors import Damaged
+from quorumlog.storage.sealable import Sealable
+
+ENTRIES_PER_TICK_MAX: Final = 64  # an entry may hold thousands of commands; the loop must not stall
+COMMANDS_PER_TICK_MAX: Final = 1024
+APPLY_S: Final = 0.02  # how long applying waits at most for the reply to the leader to go first
+REPAIR_LOOK_S: Final = 0.1  # how often an entry in a fenced segment is tried again
+
+
+class Applier:
+    """See the module. `waits_for_repair`: the next entry stands in a fenced segment."""
+
+    def __init__(
+        self,
+        site: Site,
+        leader: Leader,
+        seal: Callable[[Sealable], None],
+        configured: Callable[[int], None],
+    ) -> None:
+        """`seal` takes finished segments. `configured`: that entry holds a configuration, and was applied."""
+        self.on_applied: list[Callable[[], None]] = []
+        self.on_replayed: Callable[[int], None] = lambda time_ms: None  # the log's time at this node's start
+        self.waits_for_repair = False
+        self.is_untold = False  # the listeners have yet to hear of applied entries
+        self._engine = site.engine
+        self._journal = site.journal
+        self._machine = site.machine
+        self._states = site.states
+        self._clock = site.host.clock
+        self._wake = site.host.wake
+        self._leader = leader
+        self._seal = seal
+        self._configured = configured
+        self._apply_by = math.inf  # while committed entries wait
+        self._replays_through: float = site.log.last_index  # infinite afterwards
+
+    @property
+    def is_behind(self) -> bool:
+        """Is there a committed entry to apply?"""
+        return self._engine.applied_index < self._engine.commit_index
+
+    def deadline(self) -> float:
+        """Return when to apply the waiting entries."""
+        return self._apply_by if self.is_behind else math.inf
+
+    def postpone(self) -> None:
+        """Let the reply to the leader go first."""
+        self._apply_by = min(self._apply_by, self._clock() + APPLY_S)
+
+    def apply(self, *, tells: bool = True) -> bool:
+        """Apply committed entries, within the bounds of a tick. True: there were some.
+
+        Without `tells`, the listeners hear of them with the next call that has it.
+        """
+        applied = commands = 0
+        engine = self._engine
+        while (index := engine.applied_index + 1) <= engine.commit_index:
+            if applied >= ENTRIES_PER_TICK_MAX or commands >= COMMANDS_PER_TICK_MAX:
+                self._wake()
+                break
+            count = self._apply(index)
+            if count is None:
+                break
+            commands += count
+            applied += 1
+        self._apply_by = self._clock() + REPAIR_LOOK_S if self.waits_for_repair else math.inf
+        if applied:
+            self.is_untold = True
+        if tells and self.is_untold:
+            self.tell_applied()
+        return applied > 0
+
+    def tell_applied(self) -> None:
+        """Call the listeners: the machine has changed."""
+        self.is_untold = False
+        for listener in self.on_applied:
+            listener()
+
+    def _apply(self, index: int) -> int | None:
+        """Apply one entry; return how many commands it held, or None if it has to be repaired first."""
+        try:
+            frame = self._journal.frame_at(index)
+        except Damaged as error:
+            if self._journal.log.is_sealed(index):
+                self.waits_for_repair = True
+                return None  # its file is fenced, and a peer has it: the repair wakes us
+            fail(error)
+        self.waits_for_repair = False
+        if frame.flags & layout.STARTS_SEGMENT and index != self._states.base:
+            sealable = self._machine.begin_segment(index)
+            if sealable is not None:
+                self._seal(sealable)
+        results = self._machine.apply(frame)
+        waiting = self._engine.advance_applied(index)
+        if index >= self._replays_through and self._machine.time_ms:
+            self._replays_through = math.inf
+            self.on_replayed(self._machine.time_ms)
+        if self._engine.leads:
+            self._leader.policy_applied(index, self._machine.sync_policy)
+        if frame.kind == layout.KIND_MEMBERSHIP:
+            self._configured(index)
+        for term, landed in waiting:
+            landed(results if term == frame.term else None)
+        return len(results)

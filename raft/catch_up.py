@@ -1,0 +1,77 @@
+"""CatchUpReader: reads the entries that a leader sends, without blocking the event loop on old segments."""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+from typing import Final, NamedTuple
+
+from quorumlog.proto.checksum import Buffer
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.context import Site
+from quorumlog.raft.progress import BATCH_BYTES_MAX
+from quorumlog.storage.errors import Damaged, OutOfLog
+
+MESSAGES_PER_READ: Final = 4  # amortizes the thread switch; at most 2 MiB per peer, unless entries are larger
+
+
+class _Message(NamedTuple):
+    first_index: int
+    data: bytes
+    entries: int
+
+
+class CatchUpReader:
+    """Reads sealed segments in a worker thread, since a lagging follower's entries are rarely cached.
+
+    - At most one read per peer is in flight.
+    - A result is used only in the leadership that asked for it, during which the log is never truncated.
+    """
+
+    def __init__(self, site: Site) -> None:
+        self._journal = site.journal
+        self._log = site.log
+        self._alarms = site.alarms
+        self._worker = site.host.read_worker
+        self._wake = site.host.wake
+        self._ready: dict[str, deque[_Message]] = {}
+        self._in_flight: dict[str, deque[_Message]] = {}  # the worker thread fills these
+
+    def next_message(self, peer_id: str, index: int) -> tuple[list[Buffer], int, int] | None:
+        """Return buffers, count and size of consecutive entries from `index` on. Raises Damaged.
+
+        None means that they are being read. A tick follows when they are ready.
+        """
+        if ready := self._ready.get(peer_id):
+            if ready[0].first_index == index:
+                _, data, count = ready.popleft()
+                return [data], count, len(data)
+            ready.clear()
+        if self._journal.is_in_memory(index) or not self._log.is_sealed(index):
+            return self._journal.run_from(index, BATCH_BYTES_MAX)
+        if peer_id not in self._in_flight:
+            messages = self._in_flight[peer_id] = deque()
+            self._worker.submit(partial(self._read, index, messages), partial(self._done, peer_id, messages))
+        return None
+
+    def forget(self, peer_id: str) -> None:
+        """Discard a peer's results, including those of a read in flight."""
+        self._ready.pop(peer_id, None)
+        self._in_flight.pop(peer_id, None)
+
+    def _read(self, index: int, messages: deque[_Message]) -> None:
+        while len(messages) < MESSAGES_PER_READ and self._log.is_sealed(index):
+            data, count = self._log.read_raw(index, BATCH_BYTES_MAX)
+            messages.append(_Message(index, data, count))
+            index += count
+
+    def _done(self, peer_id: str, messages: deque[_Message], error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, (Damaged, OutOfLog)):
+            fail(error)
+        if self._in_flight.get(peer_id) is not messages:
+            return
+        self._ready[peer_id] = self._in_flight.pop(peer_id)
+        if isinstance(error, Damaged):
+            self._alarms.damage(error)
+        if messages:  # otherwise the next heartbeat retries, or sends a snapshot if retention was faster
+            self._wake()

@@ -1,0 +1,89 @@
+"""ClusterClock: the time of a leader's entries. The wall clock of a minority does not affect it."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+
+TOLERANCE_MS: Final = 1_000  # clocks that differ by less agree; it covers the delay of a reply
+HEARD_S: Final = 10.0  # the clock of a voter counts for so long
+CHECK_S: Final = 0.1  # so long an agreement holds without another look at the voters
+
+
+class ClusterClock:
+    """See the module. Every reply of a follower carries its wall clock.
+
+    - If a majority of the voters agrees, that is the time: this node's own clock, if it is one of them.
+    - Otherwise the time continues from the last agreement, by the monotonic clock.
+    - Before any agreement, entries get the earliest clock that is not behind the log: the log's time does not
+      fall by itself, so a time that is ahead would last.
+    """
+
+    def __init__(self, site: Site, leader: Leader) -> None:
+        self.has_agreed = False
+        self._site = site
+        self._leader = leader
+        self._clock = site.host.clock
+        self._wall_clock_ms = site.host.wall_clock_ms
+        self._offset_ms = self._wall_clock_ms() - self._clock() * 1000  # from the monotonic clock
+        self._start_offset_ms = self._offset_ms
+        self._own_until = -math.inf  # until when this node's clock is taken, unless it steps
+
+    def entry_ms(self) -> int:
+        """Return the time for a new entry, in milliseconds since the epoch. It never waits."""
+        now_ms = self.now_ms()
+        if self.has_agreed:
+            return now_ms
+        clocks = self._clocks(self._clock(), self._wall_clock_ms())
+        return next((each for each in clocks if each + TOLERANCE_MS >= self._site.machine.time_ms), now_ms)
+
+    def now_ms(self) -> int:
+        """Return the time as of the last agreement; before the first, as of this node's start."""
+        now_s, own_ms = self._clock(), self._wall_clock_ms()
+        held_ms = int(self._offset_ms + now_s * 1000)
+        if now_s < self._own_until and abs(own_ms - held_ms) < TOLERANCE_MS:
+            return own_ms
+        agreed_ms = self._majority_ms(self._clocks(now_s, own_ms), own_ms)
+        if agreed_ms is None:
+            return held_ms
+        self.has_agreed, self._offset_ms = True, agreed_ms - now_s * 1000
+        self._own_until = now_s + CHECK_S if agreed_ms == own_ms else -math.inf
+        return agreed_ms
+
+    def agreed_ms(self) -> int:
+        """Return `now_ms`; 0 before the first agreement."""
+        now_ms = self.now_ms()
+        return now_ms if self.has_agreed else 0
+
+    def steady_ms(self) -> int:
+        """Return `agreed_ms`, without the forward steps since this node's start."""
+        return min(self.agreed_ms(), int(self._start_offset_ms + self._clock() * 1000))
+
+    def reached_ms(self) -> int | None:
+        """Return the latest time that a majority of the voters has reached; None: too few have replied."""
+        clocks, majority = self._clocks(self._clock(), self._wall_clock_ms()), self._majority
+        return clocks[-majority] if len(clocks) >= majority else None
+
+    @property
+    def _majority(self) -> int:
+        return len(self._site.members.current.voters) // 2 + 1
+
+    def _clocks(self, now_s: float, own_ms: int) -> list[int]:
+        """Return the clocks of the voters that have replied lately, ascending."""
+        voters = self._site.members.current.voters
+        clocks = [own_ms] if self._site.config.node_id in voters else []
+        for peer_id in voters & self._leader.progress.keys():
+            progress = self._leader.progress[peer_id]
+            if progress.clock_ms and progress.clock_read_at > now_s - HEARD_S:
+                clocks.append(progress.clock_ms + int((now_s - progress.clock_read_at) * 1000))
+        return sorted(clocks)
+
+    def _majority_ms(self, clocks: list[int], own_ms: int) -> int | None:
+        for each in (own_ms, *reversed(clocks)):
+            if sum(abs(other - each) <= TOLERANCE_MS for other in clocks) >= self._majority:
+                return each
+        is_complete = clocks and len(clocks) == len(self._site.members.current.voters)
+        return clocks[-self._majority] if is_complete else None  # they all differ: the median

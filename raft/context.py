@@ -1,0 +1,95 @@
+"""Site: the objects that all parts of a replica share, instead of a dozen arguments each.
+
+It holds the objects that exist once per replica, below all parts: the configuration, the host, the log, the
+engine with its surroundings, the state machine and the peers. A part picks the ones it uses in its
+constructor. The other parts that it works with are arguments of their own, so a constructor still shows which
+parts work together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from quorumlog.raft.base.alarms import Alarms
+from quorumlog.raft.base.host import Host
+from quorumlog.raft.base.machine import Machine
+from quorumlog.raft.base.stages import Stages
+from quorumlog.raft.config import RaftConfig
+from quorumlog.raft.durability import Durability
+from quorumlog.raft.engine import Engine, EngineDelegate
+from quorumlog.raft.hard_state import HardState
+from quorumlog.raft.log import Journal
+from quorumlog.raft.membership import Members
+from quorumlog.raft.peers import Peers
+from quorumlog.raft.snapshot_loader import StateSearch
+from quorumlog.storage.log import Log
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """See the module."""
+
+    config: RaftConfig
+    host: Host
+    log: Log
+    hard_state: HardState
+    machine: Machine
+    journal: Journal
+    members: Members
+    states: StateSearch
+    engine: Engine
+    peers: Peers
+    durability: Durability
+    alarms: Alarms
+    stages: Stages
+    wake: Callable[[], None]  # asks for a tick that looks at every part; host.wake: only at replication
+
+    @property
+    def lacks_files(self) -> bool:
+        """Is this a new node whose log begins later than the cluster's?"""
+        is_new = self.members.is_learner(self.config.node_id)
+        if not is_new:
+            return False
+        return self.log.first_index > max(1, self.machine.log_start) or self.log.archive.lacks_any
+
+    @property
+    def lacks_archive_files(self) -> bool:
+        """Is this node still fetching archive files that the log names? Cheap enough for every reply."""
+        return bool(self.log.archive.missing) and self.log.archive.lacks_any
+
+    @classmethod
+    def build(
+        cls,
+        config: RaftConfig,
+        log: Log,
+        hard_state: HardState,
+        machine: Machine,
+        host: Host,
+        replica: EngineDelegate,
+        wake: Callable[[], None],
+    ) -> Site:
+        """Restore the machine from the newest state, and begin there with the engine. Raises StateLost."""
+        members = Members(config.members)
+        journal = Journal(log, hard_state, members)
+        states = StateSearch(config.node_id, journal, machine)
+        states.restore()
+        engine = Engine(config, members.current.voters - {config.node_id}, journal, replica)
+        engine.start_at(states.base - 1)
+        peers = Peers(config.node_id, config.directory_id, members, hard_state, machine.newest_feature_level)
+        return cls(
+            config,
+            host,
+            log,
+            hard_state,
+            machine,
+            journal,
+            members,
+            states,
+            engine,
+            peers,
+            Durability(log, machine, engine),
+            Alarms(log),
+            Stages(host.clock, config.node_id),
+            wake,
+        )

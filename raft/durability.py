@@ -1,0 +1,40 @@
+"""Durability: under which sync policy this node acknowledges, and up to which entry its own copy counts."""
+
+from __future__ import annotations
+
+from quorumlog.proto import entry_pb2
+from quorumlog.raft.base.machine import Machine
+from quorumlog.raft.engine import Engine
+from quorumlog.storage.log import Log
+
+
+class Durability:
+    """See the module. `told_policy`: the policy that the leader sent last."""
+
+    def __init__(self, log: Log, machine: Machine, engine: Engine) -> None:
+        self.told_policy: int = entry_pb2.SYNC_ALWAYS
+        self.wanted_index = 0  # old files can go once this entry is durable: it is synced under any policy
+        self._log = log
+        self._machine = machine
+        self._engine = engine
+
+    @property
+    def policy(self) -> int:
+        """The entry_pb2.SyncPolicy that acknowledgements are given under.
+
+        A follower obeys its leader, since its own state may lag. A new leader assumes the strictest policy
+        until it has applied everything that was acknowledged before it.
+        """
+        if not self._engine.leads:
+            return self.told_policy
+        return self._machine.sync_policy if self._engine.has_taken_over else entry_pb2.SYNC_ALWAYS
+
+    def countable(self, index: int) -> int:
+        """Return how far this node's copy of the entries up to `index` counts: under `always`, if durable."""
+        durable_index = self._log.durable_index
+        return index if index <= durable_index or self.policy != entry_pb2.SYNC_ALWAYS else durable_index
+
+    def check(self, index: int) -> None:
+        """Assert that an entry may be acknowledged or committed: under `always`, only once it is durable."""
+        if index > self._log.durable_index:
+            assert self.policy != entry_pb2.SYNC_ALWAYS, f"entry {index} counts before it is durable here"

@@ -1,0 +1,456 @@
+"""Engine: pysyncobj, tamed. Only this file imports it, and it names every internal that it touches.
+
+pysyncobj 0.3.17 keeps the election state machine, terms, votes and check-quorum. It is never given an entry
+or an acknowledgement. `Engine` replaces the rest (docs/raft.md gives the reasons):
+
+    override                        instead
+    __getEntries                    nothing, so it commits nothing: Leader.advance_commit has the commit rule
+    __sendAppendEntries             nothing: each tick of the replica sends what its progress allows
+    __onBecomeLeader                the same, but a follower again if the disk has no room for its first entry
+    __applyLogEntries               the replica applies, bounded per tick
+    __deleteEntriesFrom             never: admission truncates a conflict before delivery
+    __doApplyCommand, __parseChangeClusterRequest, __loadDumpFile    never: they unpickle
+    __tryLogCompaction              nothing: the log is its own snapshot
+    _checkCommandsToApply           nothing: `append` writes to the journal, and no command waits
+    __generateRaftTimeout           the same, and longer while messages are late
+    __connectedToAnyone             it asks before every candidacy: yes if pre-vote or a transfer wants one
+
+    module-level name               instead
+    createJournal                   ours, found by conf.journalFile
+    createPoller                    nothing to poll: the event loop is not its business
+    PIPE_NOTIFIER_ENABLED           False: no pipe, no wake-up system call
+    monotonicTime                   time.monotonic, as everywhere here. Its own clock is the raw one: in a
+                                    month they drift apart by minutes, and elections would come early or late
+    monotonicTime, random           of the simulation, if one runs (`install_time`)
+
+These names are replaced in a private copy of the module, because the application may use pysyncobj too.
+`CONTRACT` lists every internal that this file reads, writes, calls or replaces; a test asserts each one.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import math
+import time
+from collections.abc import Callable, Collection, Iterable, Sequence
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self
+
+import pysyncobj.syncobj
+from pysyncobj import SyncObjConf
+from pysyncobj.node import Node
+from pysyncobj.transport import Transport
+
+from quorumlog.raft.base.status import Role
+from quorumlog.raft.config import RaftConfig
+from quorumlog.storage.errors import NoSpace
+from quorumlog.storage.frame import Frame
+
+
+def _load_private_copy() -> Any:
+    """Execute pysyncobj.syncobj again, as a module that is not in sys.modules."""
+    spec = pysyncobj.syncobj.__spec__
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+syncobj_module = _load_private_copy()
+if TYPE_CHECKING:
+    from pysyncobj import SyncObj
+else:
+    SyncObj = syncobj_module.SyncObj
+
+VERSION: Final = "0.3.17"
+
+CONTRACT: Final = {
+    "attributes": (
+        "raftState", "raftCurrentTerm", "votedForNodeId", "raftLeader", "raftCommitIndex", "raftLastApplied",
+        "raftMatchIndex", "raftNextIndex", "lastResponseTime", "otherNodes", "raftElectionDeadline",
+        "noopIDx",
+    ),
+    "overridden": (
+        "getEntries", "sendAppendEntries", "applyLogEntries", "deleteEntriesFrom", "doApplyCommand",
+        "parseChangeClusterRequest", "loadDumpFile", "tryLogCompaction", "connectedToAnyone",
+        "generateRaftTimeout", "onBecomeLeader",
+    ),
+    "called": ("onMessageReceived", "setState"),
+    "module": ("createJournal", "createPoller", "PIPE_NOTIFIER_ENABLED", "monotonicTime", "random"),
+}  # fmt: skip
+
+# Called with the results of an entry once it is applied; with None if another entry took its index.
+Landed = Callable[[Sequence[object] | None], None]
+
+_ROLES: Final = (Role.FOLLOWER, Role.CANDIDATE, Role.LEADER)  # by the number in raftState
+
+NEVER_S: Final = 10.0**9  # an interval that never passes
+# The engine prefixes its own no-op with this byte; the journal turns it into a frame of kind NO_OP.
+ENGINE_NO_OP: Final = b"\x01"
+# Messages that may reach the engine. Nothing else does: not 'apply_command', 'timeout_now' or a transmission.
+DELIVERABLE: Final = frozenset({"request_vote", "response_vote", "append_entries"})
+
+
+class EngineDelegate(Protocol):
+    """The engine's view of the replica that owns it."""
+
+    def engine_sends(self, peer_id: str, message: dict[str, Any]) -> None:
+        """The engine has something to say to a peer."""
+
+    def engine_found_disk_full(self, error: NoSpace) -> None:
+        """An entry of this node's own could not be written."""
+
+    def engine_applies(self) -> bool:
+        """Apply committed entries, within a bound; True if anything was applied."""
+
+
+class EngineJournal(Protocol):
+    """The engine's view of its log; raft/log.py implements it."""
+
+    last_index: int
+
+    def __len__(self) -> int: ...
+    def __getitem__(self, item: int) -> tuple[Any, int, int]: ...
+    def add(self, command: Any, idx: int, term: int) -> Frame: ...
+
+
+class PeerNode(int, Node):  # type: ignore[misc]
+    """A member as the engine knows it: one object per peer.
+
+    It is a number, so that the order of sets, and with it a simulated run, repeats.
+    """
+
+    def __new__(cls, _node_id: str, number: int) -> Self:
+        """`number`: from 1, another for each peer."""
+        return super().__new__(cls, number)
+
+    def __init__(self, node_id: str, _number: int) -> None:
+        Node.__init__(self, node_id)
+
+
+class _Outlet(Transport):  # type: ignore[misc]
+    """The engine's 'transport': it hands every message to the replica. It binds nothing."""
+
+    ready = True
+
+    def __init__(self, delegate: EngineDelegate) -> None:
+        super().__init__(None, None, None)
+        self._delegate = delegate
+
+    def send(self, node: Node, message: dict[str, Any]) -> bool:
+        self._delegate.engine_sends(node.id, message)
+        return True
+
+    def destroy(self) -> None:
+        pass
+
+
+class _NoPoller:
+    """The engine's poller: there are no sockets to poll."""
+
+    def subscribe(self, descr: int, callback: Callable[..., None], eventMask: int) -> None:
+        raise AssertionError("the engine owns no sockets here")
+
+    def unsubscribe(self, descr: int) -> None:
+        pass
+
+    def poll(self, timeout: float) -> None:
+        pass
+
+
+_journals: dict[str, EngineJournal] = {}
+
+
+def _journal_of(name: str) -> EngineJournal:
+    return _journals.pop(name)
+
+
+syncobj_module.createJournal = _journal_of
+syncobj_module.createPoller = lambda kind: _NoPoller()
+syncobj_module.PIPE_NOTIFIER_ENABLED = False
+syncobj_module.monotonicTime = time.monotonic
+
+
+def install_time(monotonic: Callable[[], float], random: Any) -> None:
+    """Give every engine of this process another clock (seconds) and another random module."""
+    syncobj_module.monotonicTime = monotonic
+    syncobj_module.random = random
+
+
+def _kept_as(name: str) -> Any:
+    """Return a property that keeps an internal in a plain attribute: replicas read some 30 times an entry."""
+    return property(attrgetter(name), lambda engine, value: setattr(engine, name, value))
+
+
+class Engine(SyncObj):  # type: ignore[misc]
+    """The engine of one node, tamed.
+
+    - Raft's first entry has index 1 here; the journal shows a stub before it.
+    - `deliver` takes votes and heartbeats, never entries.
+    - No command is ever forwarded by the engine, and none is queued while this node does not lead.
+    - `leads`: is this node the leader of its term?
+    - `has_taken_over`: does it lead, and has it applied its own first entry? Then it knows all that was
+      acknowledged.
+    """
+
+    _SyncObj__raftCurrentTerm = _kept_as("term")
+    _SyncObj__raftCommitIndex = _kept_as("commit_index")
+    _SyncObj__raftLastApplied = _kept_as("applied_index")
+
+    def __init__(
+        self,
+        config: RaftConfig,
+        peer_ids: Collection[str],
+        journal: EngineJournal,
+        delegate: EngineDelegate,
+    ) -> None:
+        self._peers: dict[str, PeerNode] = {}
+        self._delegate = delegate
+        self._journal = journal
+        self.term = self.commit_index = self.applied_index = 0
+        self.role = Role.FOLLOWER
+        self.leads = self.has_taken_over = False
+        self._may_stand = False
+        self.no_op_index = 0  # the first entry of this node's newest leadership; 0: it has not led
+        self._waiting: dict[int, list[tuple[int, Landed]]] = {}  # by index: term, callback
+        self._timeout_s = config.election_timeout_s_max  # as it was drawn last
+        self._patience_s = 0.0
+        self._check_quorum_s = config.election_timeout_s_max
+        name = f"{config.node_id}/{id(self)}"
+        _journals[name] = journal
+        super().__init__(
+            self._peer(config.node_id),
+            [self._peer(name) for name in sorted(peer_ids)],
+            conf=SyncObjConf(
+                autoTick=False,
+                journalFile=name,
+                appendEntriesUseBatch=False,  # True waits up to 0.1 s per commit; grouping is ours
+                commandsWaitLeader=False,
+                dynamicMembershipChange=False,
+                raftMinTimeout=config.election_timeout_s_min,
+                raftMaxTimeout=config.election_timeout_s_max,
+                appendEntriesPeriod=config.heartbeat_s,
+                leaderFallbackTimeout=self._check_quorum_s,
+                connectionTimeout=config.election_timeout_s_max,
+                logCompactionMinEntries=2**62,
+                logCompactionMinTime=NEVER_S,
+                fullDumpFile=None,
+                useFork=False,
+                onStateChanged=self._follow_role,
+            ),
+            transport=_Outlet(delegate),
+        )
+
+    # Its state -------------------------------------------------------------------------------
+
+    @property
+    def leader_id(self) -> str | None:
+        leader = self._SyncObj__raftLeader
+        return None if leader is None else str(leader.id)
+
+    @property
+    def is_majority(self) -> bool:
+        """Is there no other voter?"""
+        return not self._SyncObj__otherNodes
+
+    def election_deadline(self) -> float:
+        """When to ask for an election, if no leader is heard before; inf: this node leads, or will stand."""
+        if self.leads or self._may_stand:
+            return math.inf
+        return float(self._SyncObj__raftElectionDeadline)
+
+    @property
+    def wants_to_stand(self) -> bool:
+        """Will the engine stand at its next tick?"""
+        return self._may_stand and not self.leads
+
+    # Calls by the replica -------------------------------------------------------------------------
+
+    def start_at(self, applied_index: int) -> None:
+        """Begin with the commit and applied index that the loaded state covers; a persisted one could be
+        wrong.
+        """
+        self.commit_index = self.applied_index = applied_index
+
+    def commit_to(self, index: int) -> None:
+        """Raise the commit index to an entry of this log."""
+        if index > self.commit_index:
+            assert index <= self._journal.last_index, f"committing entry {index}, which is not here"
+            self.commit_index = index
+
+    def advance_applied(self, index: int) -> Sequence[tuple[int, Landed]]:
+        """An entry was applied: return the terms and callbacks that waited for its index."""
+        applied, committed = self.applied_index, self.commit_index
+        assert index == applied + 1 <= committed, (index, applied, committed)
+        self.applied_index = index
+        if self.leads and index >= self.no_op_index:
+            self.has_taken_over = True
+        return self._waiting.pop(index, ())
+
+    def forget_waiting_before(self, index: int) -> None:
+        """Forget the callbacks of entries before `index`: they will never be applied here one by one."""
+        self._waiting = {key: each for key, each in self._waiting.items() if key >= index}
+
+    def follows(self, peer_id: str) -> bool:
+        """Is that peer the leader, as far as this node knows, and is no election about to begin?"""
+        leader: Any = self._SyncObj__raftLeader
+        return leader is not None and leader is self._peers.get(peer_id) and not self._may_stand
+
+    def heard_leader(self, now: float) -> None:
+        """Restart the election timeout. Only if `follows`."""
+        self._SyncObj__raftElectionDeadline = now + self._timeout_s + self._patience_s
+
+    def heard_follower(self, peer_id: str, now: float) -> None:
+        """A voter has replied in this term: that feeds check-quorum."""
+        self._SyncObj__lastResponseTime[self._peers[peer_id]] = now
+
+    def set_voters(self, peer_ids: Iterable[str]) -> None:
+        """Set the nodes whose votes and copies make a majority, together with this one's."""
+        nodes = {self._peer(name) for name in peer_ids}
+        known: set[PeerNode] = self._SyncObj__otherNodes
+        for node in known - nodes:
+            for table in (self._SyncObj__raftMatchIndex, self._SyncObj__raftNextIndex):
+                table.pop(node, None)
+        for node in nodes - known:
+            self._SyncObj__raftMatchIndex[node] = 0
+            self._SyncObj__raftNextIndex[node] = 0
+            self._SyncObj__lastResponseTime[node] = syncobj_module.monotonicTime()
+        self._SyncObj__otherNodes: set[PeerNode] = nodes
+
+    def stand(self) -> None:
+        """Become a candidate at the next tick, unless a leader is heard before."""
+        self._SyncObj__raftElectionDeadline = 0.0
+        self._may_stand = True
+
+    def stand_now(self) -> None:
+        """Become a candidate in this call, before another message of the leader can prevent it."""
+        self.stand()
+        self.doTick()
+
+    def postpone_election(self, part: float = 1.0) -> None:
+        """Look again whether there is a leader, after that part of a (random) election timeout."""
+        self._may_stand = False
+        delay = part * super()._SyncObj__generateRaftTimeout()
+        self._SyncObj__raftElectionDeadline = syncobj_module.monotonicTime() + delay
+
+    def look_again_at(self, moment: float) -> None:
+        """Look at that moment whether there is a leader."""
+        self._SyncObj__raftElectionDeadline = moment
+
+    @property
+    def patience_s(self) -> float:
+        """How much longer than usual it waits; see `be_patient`."""
+        return self._patience_s
+
+    def be_patient(self, patience_s: float) -> None:
+        """Wait so much longer from now on: for the leader, or for the replies of followers."""
+        self._patience_s = patience_s
+        self._SyncObj__conf.leaderFallbackTimeout = self._check_quorum_s + patience_s
+
+    def forgive_silence(self, late_s: float) -> None:
+        """This leader did not run for `late_s`: it has yet to read its followers' replies of that time."""
+        now, answered_at = syncobj_module.monotonicTime(), self._SyncObj__lastResponseTime
+        for node, moment in answered_at.items():
+            answered_at[node] = min(moment + late_s, now)
+
+    def hasten_election(self, low_s: float, high_s: float) -> None:
+        """Look whether there is a leader within so many seconds, at the latest."""
+        soon = syncobj_module.monotonicTime() + syncobj_module.random.uniform(low_s, high_s)
+        self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, soon)
+
+    def step_down(self) -> None:
+        """Become a follower in the same term, which needs no write to the disk."""
+        self._SyncObj__setState(_ROLES.index(Role.FOLLOWER))
+        self.forget_leader()
+
+    def forget_leader(self) -> None:
+        """Name no leader any more; its next message in this term brings it back."""
+        assert not self.leads
+        self._SyncObj__raftLeader = None
+
+    def deliver(self, peer_id: str, message: dict[str, Any]) -> None:
+        """Hand over an admitted message."""
+        assert message["type"] in DELIVERABLE, message["type"]
+        assert "prevLogIdx" not in message
+        if message["type"] in ("append_entries", "request_vote"):
+            self._may_stand = False  # there is a leader, or a candidate of a later term
+        self._SyncObj__onMessageReceived(self._peer(peer_id), message)
+
+    def adopt_term(self, term: int, peer_id: str) -> None:
+        """Raise the term without a vote: a request that cannot be granted does just that."""
+        self.deliver(
+            peer_id, {"type": "request_vote", "term": term, "last_log_index": 0, "last_log_term": -1}
+        )
+
+    def append(self, command: Any, landed: Landed) -> Frame | None:
+        """Append an entry as the leader.
+
+        None: the disk is full, and nothing has changed. On a copy-on-write file system that can happen in
+        space that was allocated before.
+        """
+        assert self.leads
+        index, term = self._journal.last_index + 1, self.term
+        try:
+            frame = self._journal.add(command, index, term)
+        except NoSpace as error:
+            self._delegate.engine_found_disk_full(error)
+            return None
+        self._waiting.setdefault(index, []).append((term, landed))
+        return frame
+
+    def _peer(self, name: str) -> PeerNode:
+        """One object per name, for good: the engine's tables are keyed by it."""
+        if name not in self._peers:
+            self._peers[name] = PeerNode(name, len(self._peers) + 1)
+        return self._peers[name]
+
+    def _follow_role(self, _: int, state: int) -> None:
+        self.role = _ROLES[state]
+        self.leads = self.role is Role.LEADER
+        self.has_taken_over = False
+
+    # Overrides -------------------------------------------------------------------------------
+
+    def _checkCommandsToApply(self) -> None:
+        """With each of its ticks. No command waits: see `append`."""
+
+    def _SyncObj__getEntries(
+        self, fromIDx: int | None, count: int | None = None, maxSizeBytes: int | None = None
+    ) -> list[tuple[None, int, int]]:
+        return []  # its commit loop takes that for "not yet"
+
+    def _SyncObj__onBecomeLeader(self) -> None:
+        try:
+            super()._SyncObj__onBecomeLeader()
+            self.no_op_index = self._SyncObj__noopIDx
+        except NoSpace as error:  # no peer has heard of this leadership: the term stays without a leader
+            self.step_down()
+            self._delegate.engine_found_disk_full(error)
+
+    def _SyncObj__sendAppendEntries(self) -> None:
+        pass
+
+    def _SyncObj__applyLogEntries(self) -> bool:
+        return self._delegate.engine_applies()
+
+    def _SyncObj__deleteEntriesFrom(self, fromIDx: int) -> None:
+        raise AssertionError(f"the engine wants to truncate from {fromIDx}: admission should have done it")
+
+    def _SyncObj__doApplyCommand(self, command: Any) -> None:
+        raise AssertionError("the engine wants to apply: that is the replica's")
+
+    def _SyncObj__parseChangeClusterRequest(self, command: Any) -> None:
+        return None
+
+    def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
+        raise AssertionError("the engine wants to load a dump: snapshots are the replica's")
+
+    def _SyncObj__generateRaftTimeout(self) -> float:
+        self._timeout_s = float(super()._SyncObj__generateRaftTimeout())
+        return self._timeout_s + self._patience_s
+
+    def _SyncObj__tryLogCompaction(self) -> None:
+        pass
+
+    def _SyncObj__connectedToAnyone(self) -> bool:
+        may_stand, self._may_stand = self._may_stand, False
+        return may_stand

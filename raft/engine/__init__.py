@@ -1,1 +1,0 @@
-"""pysyncobj, tamed, and its foundations: journal, hard state, members, peers."""

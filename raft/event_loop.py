@@ -1,0 +1,183 @@
+"""Ticker: calls a replica's tick, at once if it is woken and else by the replica's deadline.
+
+ThreadWorker: a thread for work that may block. An executor's futures cost more than the hand-over.
+
+LoopWatch: measures how late the event loop wakes, and raises an alarm when it stands still.
+
+Everything in a node waits for its loop: heartbeats, replies, requests. A late loop has one of two reasons:
+the processor was given to others, or something held the loop, such as a disk that a system call waits for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import time
+from collections.abc import Callable
+from functools import partial
+from queue import SimpleQueue
+from threading import Thread
+from typing import Final, Protocol
+
+from quorumlog.raft.base.alarms import Alarm
+from quorumlog.raft.base.histogram import Histogram
+
+TIMER_S: Final = 0.001  # the resolution of a loop's timers
+
+
+class Ticker:
+    """There is one timer, and each call may bring it forward.
+
+    - `is_scheduled`: the tick comes with the loop's next turn.
+    """
+
+    def __init__(self, tick: Callable[[], object]) -> None:
+        self.is_scheduled = False
+        self.is_stopped = False
+        self._loop = asyncio.get_running_loop()
+        self._tick = tick
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = math.inf
+
+    def wake(self) -> None:
+        """Tick with the loop's next turn."""
+        if not self.is_scheduled and not self.is_stopped:
+            self.is_scheduled = True
+            self._loop.call_soon(self._begin)
+
+    def wake_from_a_thread(self) -> None:
+        """As `wake`, from any thread."""
+        with contextlib.suppress(RuntimeError):  # the loop is closed: a reader of a closed log met damage
+            self._loop.call_soon_threadsafe(self.wake)
+
+    def arm(self, deadline: float) -> None:
+        """Tick by `deadline`. A timer that comes before it stays: its tick arms the next one."""
+        if deadline >= self._timer_at or self.is_stopped:
+            return
+        now = time.monotonic()
+        if deadline <= now:
+            self.wake()
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        # In whole steps: a timer that comes a moment too early would be armed, and come, again and again.
+        delay_s = TIMER_S * math.ceil((deadline - now) / TIMER_S)
+        self._timer_at = deadline
+        self._timer = self._loop.call_later(delay_s, self._on_timer)
+
+    def stop(self) -> None:
+        """Tick no more."""
+        self.is_stopped = True
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _on_timer(self) -> None:
+        self._timer, self._timer_at = None, math.inf
+        self.wake()
+
+    def _begin(self) -> None:
+        self.is_scheduled = False
+        if not self.is_stopped:
+            self._tick()
+
+
+_Work = tuple[Callable[[], None], Callable[[BaseException | None], object]]
+
+
+class ThreadWorker:
+    """base/host.py's Worker. `guard` runs, on the loop's thread, what follows each piece of work."""
+
+    def __init__(self, name: str, guard: Callable[[Callable[[], object]], object]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._guard = guard
+        self._queue: SimpleQueue[_Work | None] = SimpleQueue()
+        self._thread = Thread(target=self._run, name=name, daemon=True)
+        self._started = False  # with the first work: the construction around it may still fail
+
+    def submit(self, work: Callable[[], None], done: Callable[[BaseException | None], object]) -> None:
+        if not self._started:
+            self._started = True
+            self._thread.start()
+        self._queue.put((work, done))
+
+    def end(self) -> None:
+        """Let the thread end when it has finished the submitted work."""
+        self._queue.put(None)
+
+    def stop(self) -> None:
+        """Finish the submitted work, and return when the thread has ended."""
+        self.end()
+        if self._started:
+            self._thread.join()
+
+    def _run(self) -> None:
+        while (item := self._queue.get()) is not None:
+            work, done = item
+            error: BaseException | None = None
+            try:
+                work()
+            except BaseException as caught:  # noqa: BLE001 (whatever it is, the loop must hear of it)
+                error = caught
+            try:
+                self._loop.call_soon_threadsafe(self._guard, partial(done, error))
+            except RuntimeError:  # the loop is closed: the disk had hung
+                continue
+
+
+LOOK_S: Final = 0.1
+BLOCKED_S: Final = 1.0  # longer than the longest election timeout: the others have replaced a leader by then
+# The alarm ends after so long without a wake that was half as late: Prometheus looks every 15 s.
+CALM_S: Final = 30.0
+
+
+class RaisesAlarms(Protocol):
+    """See raft/base/alarms.py."""
+
+    def raise_(self, alarm: str, why: str) -> None:
+        """Raise an alarm, and log why."""
+
+    def lower(self, alarm: str, why: str) -> None:
+        """Clear an alarm, if it is raised."""
+
+
+class LoopWatch:
+    """See the module. It costs a timer every LOOK_S, between `start` and `stop`."""
+
+    def __init__(self, alarms: RaisesAlarms, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        self.histogram = Histogram()  # of how late it woke
+        self._alarms = alarms
+        self._loop = loop or asyncio.get_running_loop()
+        self._timer: asyncio.TimerHandle | None = None
+        self._late_at: float | None = None  # when it was late last, while the alarm is raised
+
+    def start(self) -> None:
+        """Measure from now on."""
+        self._look_at(self._loop.time() + LOOK_S)
+
+    def stop(self) -> None:
+        """Measure no more."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _look_at(self, due: float) -> None:
+        self._timer = self._loop.call_at(due, self._look, due)
+
+    def _look(self, due: float) -> None:
+        now = self._loop.time()
+        late_s = max(0.0, now - due)  # a timer may come a moment early
+        self.histogram.add(late_s)
+        if late_s >= BLOCKED_S:
+            self._late_at = now
+            self._alarms.raise_(Alarm.LOOP_BLOCKED, f"the event loop stood still for {late_s:.1f} s")
+        elif self._late_at is not None:
+            self._calm_down(late_s, now)
+        self._look_at(now + LOOK_S)
+
+    def _calm_down(self, late_s: float, now: float) -> None:
+        assert self._late_at is not None
+        if late_s >= BLOCKED_S / 2:
+            self._late_at = now
+        elif now - self._late_at >= CALM_S:
+            self._late_at = None
+            self._alarms.lower(Alarm.LOOP_BLOCKED, "the event loop wakes in time again")

@@ -1,0 +1,471 @@
+"""Leader: what to send to each peer and when, and which of the replies count towards a commit.
+
+A peer's MATCHED counts only for entries that are durable here too. So every majority holds its entries on
+disk, this node's copy included.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Final
+
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.checksum import Buffer
+from quorumlog.proto.invariants import checked
+from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage, SnapshotReply
+from quorumlog.raft.base.short import SMALL_BYTES
+from quorumlog.raft.catch_up import CatchUpReader
+from quorumlog.raft.context import Site
+from quorumlog.raft.log import term_or_none
+from quorumlog.raft.progress import Progress, State
+from quorumlog.raft.snapshot import SnapshotSender
+from quorumlog.storage.errors import Damaged
+from quorumlog.storage.frame import Frame
+
+logger = logging.getLogger(__name__)
+
+# A new commit index travels with the next entry, which in a busy time goes out in the same tick. Otherwise it
+# goes out alone: at once if a caller waits for it there, so that readers at all nodes are served at about the
+# same time; else a little later, since an entry may come.
+LAZY_PUSH_S: Final = 0.01
+LONE_S: Final = 0.9  # how much later a leader without peers does the work that goes with a heartbeat
+
+# Looking up a member of an enum is slow in Python 3.11.
+_MATCHED: Final = AppendReply.MATCHED
+_REPLICATE: Final = State.REPLICATE
+
+
+@checked
+class Leader:
+    """The leader's half of a replica. `progress` is empty while this node does not lead.
+
+    - Progress starts over with each leadership, so nothing that a peer said in an older term ever counts.
+    - No peer counts for an entry that this log lacks, nor for more than it holds itself.
+    - Entries are on the disks of a majority only if they are committed.
+    """
+
+    def __init__(self, site: Site) -> None:
+        self.progress: dict[str, Progress] = {}
+        self.snapshots = SnapshotSender(site)
+        self.is_silent = False  # its disk hangs: it sends nothing, so that the others elect a new leader
+        self.on_heartbeat: Callable[[], None] = lambda: None  # called before each one
+        self.heartbeat_at = 0.0
+        self._catch_up = CatchUpReader(site)
+        self._heartbeat_s = site.config.heartbeat_s
+        self._next_push_at = math.inf  # when a commit index goes out without entries
+        self._engine = site.engine
+        self._journal = site.journal
+        self._network = site.host.network
+        self._clock = site.host.clock
+        self._peers = site.peers
+        self._sessions = site.peers.sessions
+        self._members = site.members
+        self._durability = site.durability
+        self._alarms = site.alarms
+        self._stages = site.stages
+        self._node_id, self._log = site.config.node_id, site.log
+        self._started_at = -math.inf
+        self._strict_after: int | None = (
+            None  # later entries are committed under `always`; None: they are not
+        )
+        self._strict_commit = 0  # the last entry committed on the disks of a majority
+        self._message = PeerMessage()  # reused: building one costs more than filling it in
+        self._request = self._message.append_entries
+        self._round = 0
+        self._must_answer = False
+        self._is_heartbeat = False
+
+    def _check(self) -> None:
+        commit_index = self._engine.commit_index
+        assert self._strict_commit <= commit_index, f"{self._strict_commit} is safe, {commit_index} committed"
+        if self._engine.leads:
+            last_index = self._journal.last_index
+            for peer_id, progress in self.progress.items():
+                held = progress.match, progress.counted
+                assert max(held) <= last_index, f"{peer_id} holds {held}, this log ends at {last_index}"
+
+    @property
+    def leads_others(self) -> bool:
+        """Does this node lead, and is there another member?"""
+        return self._engine.leads and bool(self.progress)
+
+    def start(self, peer_ids: Iterable[str]) -> None:
+        """The engine has just appended the first entry of a new leadership."""
+        self._started_at, self.heartbeat_at = self._clock(), 0.0
+        self._stages.start_over()
+        before = self._engine.no_op_index - 1
+        self._strict_after = before  # the strictest policy is assumed
+        self.progress = {peer_id: Progress(before) for peer_id in peer_ids}
+
+    def set_peers(self, peer_ids: Collection[str]) -> None:
+        """The members have changed. Learners are sent entries as voters are."""
+        for peer_id in set(self.progress) - set(peer_ids):
+            del self.progress[peer_id]
+            self._catch_up.forget(peer_id)
+        for peer_id in peer_ids:
+            if peer_id not in self.progress:
+                self.progress[peer_id] = Progress(self._journal.last_index)
+
+    def stop(self) -> None:
+        self.set_peers(())
+        self._stages.start_over()
+
+    def peer_connected(self, peer_id: str) -> None:
+        progress = self.progress.get(peer_id)
+        if progress is None:
+            return
+        if progress.counted or not self._members.is_learner(peer_id):
+            progress.restart()
+        else:  # from entry 1 it would seem to have nothing, and to need a state
+            self.progress[peer_id] = Progress(self._journal.last_index)
+
+    # Who holds what --------------------------------------------------------------------------
+
+    def counts(self, peer_id: str) -> bool:
+        """Is this peer a voter, by the directory of its session too?"""
+        progress = self.progress.get(peer_id)
+        return progress is not None and self._peers.count(peer_id, progress.voter, self._engine.commit_index)
+
+    def index_in_step(self, index: int) -> int:
+        """Return the last entry up to `index` that every peer holds to which entries stream now."""
+        streaming = (
+            each.match
+            for peer_id, each in self.progress.items()
+            if each.state is State.REPLICATE and peer_id in self._sessions
+        )
+        return min((index, *streaming))
+
+    @property
+    def next_round(self) -> int:
+        """Number of the next message: a peer that echoes this or a later one has answered after now."""
+        return self._round + 1
+
+    def furthest(self) -> str | None:
+        """Return the connected voter that holds most of this log."""
+        known = [(progress.match, name) for name, progress in self.progress.items() if self.counts(name)]
+        return max(known)[1] if known else None
+
+    def awaits_first_word(self, voters: Collection[str], within_s: float) -> bool:
+        """Has this leadership only begun, and has a connected voter not answered in it yet?"""
+        if self._clock() - self._started_at > within_s:
+            return False
+        return any(
+            progress.heard_at == -math.inf and peer_id in voters and peer_id in self._sessions
+            for peer_id, progress in self.progress.items()
+        )
+
+    def answers(self, peer_id: str, within_s: float) -> bool:
+        """Has this voter answered within that time?"""
+        progress = self.progress.get(peer_id)
+        recent = progress is not None and progress.heard_at > self._clock() - within_s
+        return recent and self.counts(peer_id)
+
+    def is_level(self, peer_id: str) -> bool:
+        """Does it hold all that was committed at the last `mark_level`?"""
+        progress = self.progress.get(peer_id)
+        return progress is not None and progress.state is State.REPLICATE and progress.match >= progress.level
+
+    def holds(self, peer_id: str, index: int) -> bool:
+        """Does it hold this log up to that entry?"""
+        progress = self.progress.get(peer_id)
+        return progress is not None and progress.match >= index
+
+    def others_hold(self, index: int) -> bool:
+        """Would the other voters be a majority without this node, and do they hold that entry?"""
+        holding = sum(
+            self.counts(peer_id) and progress.match >= index for peer_id, progress in self.progress.items()
+        )
+        return 2 * holding > len(self._journal.members.current.voters)
+
+    def mark_level(self) -> None:
+        """With each heartbeat: a peer that keeps up holds the entries committed now when the next is due."""
+        for progress in self.progress.values():
+            progress.level = self._engine.commit_index
+
+    def is_majority(self, says: Callable[[Progress], bool], voters: Collection[str]) -> bool:
+        """Do more than half of the voters say so? This node is one of them, and does."""
+        yes = 1 + sum(
+            self.counts(peer_id) and says(progress)
+            for peer_id, progress in self.progress.items()
+            if peer_id in voters
+        )
+        return 2 * yes > len(voters)
+
+    def policy_applied(self, index: int, policy: int) -> None:
+        """Entry `index` was applied: later entries of this node are committed under that policy."""
+        if index < self._engine.no_op_index:
+            return
+        is_strict = policy == entry_pb2.SYNC_ALWAYS
+        if is_strict != (self._strict_after is not None):
+            self._strict_commit = self.strict_commit
+            self._strict_after = self._journal.last_index if is_strict else None
+
+    @property
+    def strict_commit(self) -> int:
+        """Entries up to it are on the disks of a majority: no power cut takes them back."""
+        if self._strict_after is not None and self._engine.commit_index > self._strict_after:
+            self._strict_commit = self._engine.commit_index
+        return self._strict_commit
+
+    def confirmed(self, synced: int) -> tuple[int, int]:
+        """Of entries up to `synced`, return the last one committed under `always`, and the last one
+        committed.
+        """
+        weak = min(synced, self._engine.commit_index)
+        return min(weak, self.strict_commit), weak
+
+    # Replies ---------------------------------------------------------------------------------
+
+    def on_reply(self, peer_id: str, reply: AppendReply) -> bool:
+        """Take a reply of this term. True: there is something to send to that peer now."""
+        progress = self.progress.get(peer_id)
+        if progress is None:
+            return True
+        if (number := reply.round) > progress.round_seen:
+            progress.round_seen = number
+        now = progress.heard_at = progress.clock_read_at = self._clock()
+        progress.voter, progress.lacks_files = reply.voter, reply.lacks_files
+        progress.awaited, progress.clock_ms = reply.awaited, reply.clock_ms
+        progress.synced = reply.synced_index
+        outcome, index, last_index = reply.outcome, reply.index, self._journal.last_index
+        if outcome == _MATCHED:
+            if index > last_index or (reply.entry_term != self._engine.term and self._contradicts(reply)):
+                logger.error(
+                    "%s holds entries up to %d as committed that this log lost: stopping it", peer_id, index
+                )
+                progress.contradicted(min(index, last_index))
+            else:
+                progress.matched(index)
+                self._stages.held(peer_id, progress.match, now)
+        elif outcome == AppendReply.NO_SPACE:
+            progress.refused()
+        elif outcome == AppendReply.RESET:
+            progress.reset(index, last_index)
+        self._count_reply(peer_id, progress, now)
+        return progress.is_due(last_index, self._engine.commit_index)
+
+    def on_acknowledged(self, peer_id: str, index: int, clock_ms: int, awaited: bool, now: float) -> bool:
+        """As `on_reply`, for a short message of a member about an entry of this log."""
+        progress = self.progress[peer_id]
+        progress.heard_at = progress.clock_read_at = now
+        progress.voter, progress.lacks_files = True, False
+        progress.awaited, progress.clock_ms, progress.synced = awaited, clock_ms, index
+        progress.matched(index)
+        if index > self._engine.applied_index:  # otherwise the next heartbeat's reply counts it
+            self._stages.held(peer_id, index, now)
+            self._count_reply(peer_id, progress, now)
+        return progress.is_due(self._journal.last_index, self._engine.commit_index)
+
+    def _count_reply(self, peer_id: str, progress: Progress, now: float) -> None:
+        if self._peers.count(peer_id, progress.voter, self._engine.commit_index):
+            self._engine.heard_follower(peer_id, now)
+            self._count(progress)
+
+    def _contradicts(self, reply: AppendReply) -> bool:
+        """Does the peer hold a committed entry that this log lacks?
+
+        A power loss under a weak sync policy can take one from a majority. That majority's log counts now.
+        """
+        ours = term_or_none(self._journal, reply.index)
+        return bool(ours and reply.entry_term) and ours != reply.entry_term
+
+    def on_snapshot_reply(self, peer_id: str, reply: SnapshotReply) -> None:
+        """Take a reply of this term."""
+        progress = self.progress.get(peer_id)
+        if progress is None:
+            return
+        progress.heard_at = self._clock()
+        progress.voter = reply.voter
+        self.snapshots.on_reply(peer_id, progress, reply)
+        if self.counts(peer_id):
+            self._engine.heard_follower(peer_id, progress.heard_at)
+
+    def on_durable(self) -> None:
+        """A sync has finished here: count the replies that waited for it."""
+        self._stages.held(self._node_id, self._log.durable_index, self._clock())
+        for peer_id, progress in self.progress.items():
+            if progress.match > self._engine.commit_index and self.counts(peer_id):
+                self._count(progress)
+
+    def has_news(self) -> bool:
+        """Does a peer hold, as durably as this node, an entry that is not committed yet?"""
+        commit_index = self._engine.commit_index
+        return any(progress.counted > commit_index for progress in self.progress.values())
+
+    def _count(self, progress: Progress) -> None:
+        """Count the copies of a voter, as far as the entries are durable here."""
+        index = self._durability.countable(progress.match)
+        if index > progress.counted:
+            progress.counted = index
+
+    def advance_commit(self) -> bool:
+        """Raft's commit rule: commit the last entry of this term that a majority holds. True: it is new."""
+        engine, voters = self._engine, self._members.current.voters
+        commit_index, needed = engine.commit_index, len(voters) // 2  # beside this node
+        held = []
+        for peer_id, progress in self.progress.items():
+            if progress.counted > commit_index and peer_id in voters:
+                held.append(progress.counted)
+        if len(held) < needed:
+            return False
+        held.sort()
+        index = self._durability.countable(held[-needed] if needed else self._journal.last_index)
+        if index <= commit_index or index < engine.no_op_index:
+            return False
+        assert engine.leads, "only a leader commits by counting"
+        self._durability.check(index)
+        engine.commit_to(index)
+        self._stages.committed(index)
+        return True
+
+    # Sending ---------------------------------------------------------------------------------
+
+    def heartbeat_deadline(self) -> float:
+        """Return when the next heartbeat is due."""
+        if not self._engine.leads or self.is_silent:
+            return math.inf
+        if not self.progress and self._members.current.is_settled:
+            return self.heartbeat_at + LONE_S
+        return self.heartbeat_at
+
+    def is_heartbeat_due(self, now: float) -> bool:
+        return now >= self.heartbeat_at and now >= self.heartbeat_deadline()
+
+    def push_deadline(self) -> float:
+        """Return when a new commit index has to go out, unless an entry carries it before."""
+        return math.inf if self.is_silent else self._next_push_at
+
+    def send(self, now: float, *, confirm: bool = False) -> None:
+        """Send the entries that may go out, and a heartbeat if one is due.
+
+        Every peer must reply to a heartbeat at once, whatever is durable there; it also repeats an unanswered
+        probe. `confirm` asks the same of the peers that are in sync, for a waiting read. Peers reply to other
+        messages only when they have something new to acknowledge.
+        """
+        heartbeat = self.is_heartbeat_due(now)
+        if heartbeat:
+            self.heartbeat_at = now + self._heartbeat_s
+            self.on_heartbeat()
+        self.replicate(now, heartbeat=heartbeat, confirm=confirm)
+
+    def broadcast(self, frame: Frame) -> bool:
+        """Send the newest entry to the peers that have been sent all others. False: one of them has not.
+
+        Only for a small entry that follows one of this term, under the policy `always`.
+        """
+        index, ready, are_all_ready = frame.index, [], True
+        commit_index = self._engine.commit_index
+        for peer_id, progress in self.progress.items():
+            if progress.next == index and progress.may_send() and self._network.has_room(peer_id):
+                progress.sent(index, frame.size)
+                progress.commit_sent, progress.push_at = commit_index, None
+                ready.append(peer_id)
+            elif peer_id in self._sessions:
+                are_all_ready = False
+        short = True, False, frame.term, index - 1, commit_index, 0
+        self._network.send_short(ready, short, b"".join((frame.header, *frame.parts)))
+        return are_all_ready
+
+    def replicate(self, now: float, *, heartbeat: bool = False, confirm: bool = False) -> None:
+        """Send each peer what is due: entries, a probe, a snapshot or the commit index. See `send`."""
+        if self.is_silent:
+            return
+        self._must_answer = heartbeat or confirm
+        self._is_heartbeat = heartbeat
+        next_push = math.inf
+        last_index, commit_index = self._journal.last_index, self._engine.commit_index
+        for peer_id, progress in self.progress.items():
+            if heartbeat:
+                progress.repeat_probe()
+            elif not confirm and progress.next > last_index and progress.state is _REPLICATE:
+                if progress.commit_sent == commit_index:
+                    continue  # it has been sent all that there is
+                if not progress.awaited and now < (push_at := self._push_at(progress, now)):
+                    next_push = min(next_push, push_at)  # until then an entry may take the commit index along
+                    continue
+            if peer_id in self._sessions and self._network.has_room(peer_id):
+                self._send_to(peer_id, progress, now)
+                if progress.state is State.REPLICATE and progress.commit_sent < commit_index:
+                    next_push = min(next_push, self._push_at(progress, now))
+        self._next_push_at = next_push
+
+    def announce_commit(self, now: float) -> None:
+        """Send a new commit index to the peers on which readers wait; the others get it with `replicate`."""
+        for progress in self.progress.values():
+            if progress.awaited:
+                self.replicate(now)
+                return
+            if progress.push_at is None:
+                progress.push_at = now + LAZY_PUSH_S
+
+    def _push_at(self, progress: Progress, now: float) -> float:
+        if progress.push_at is None:
+            progress.push_at = now + LAZY_PUSH_S
+        return progress.push_at
+
+    def _send_to(self, peer_id: str, progress: Progress, now: float) -> None:
+        if progress.state is State.SNAPSHOT or self.snapshots.needs_state(peer_id, progress):
+            self.snapshots.send(peer_id, progress, heartbeat=self._is_heartbeat)
+            return
+        try:
+            self._send_due(peer_id, progress, now)
+        except Damaged as error:  # even the term of an entry is lost: the peer waits for the repair
+            self._alarms.damage(error)
+
+    def _send_due(self, peer_id: str, progress: Progress, now: float) -> None:
+        if progress.may_probe():
+            progress.probed()
+            self._send_append(peer_id, progress.next - 1, [], 0, 0, must_answer=True)
+            return
+        sent = self._send_entries(peer_id, progress)
+        is_due = progress.awaited or (progress.push_at is not None and now >= progress.push_at)
+        news = is_due and progress.commit_sent < self._engine.commit_index
+        if not sent and progress.state is State.REPLICATE and (news or self._must_answer):
+            self._send_append(peer_id, progress.next - 1, [], 0, 0)
+
+    def _send_entries(self, peer_id: str, progress: Progress) -> bool:
+        sent = False
+        while progress.next <= self._journal.last_index and progress.may_send():
+            if sent and not self._network.has_room(peer_id):
+                break
+            previous = progress.next - 1
+            try:
+                message = self._catch_up.next_message(peer_id, progress.next)
+            except Damaged as error:  # heartbeats go on
+                self._alarms.damage(error)
+                break
+            if message is None:
+                break
+            buffers, count, size = message
+            self._send_append(peer_id, previous, buffers, count, size)
+            progress.sent(previous + count, size)
+            sent = True
+        return sent
+
+    def _send_append(
+        self,
+        peer_id: str,
+        previous: int,
+        buffers: Sequence[Buffer],
+        count: int,
+        size: int,
+        *,
+        must_answer: bool = False,
+    ) -> None:
+        engine, progress, policy = self._engine, self.progress[peer_id], self._durability.policy
+        self._round += 1
+        number = self._round if must_answer or self._must_answer else 0
+        progress.commit_sent, progress.push_at = engine.commit_index, None
+        is_own = previous >= engine.no_op_index
+        if is_own and not number and count <= 1 and size <= SMALL_BYTES and policy == entry_pb2.SYNC_ALWAYS:
+            short = True, False, engine.term, previous, engine.commit_index, 0
+            self._network.send_short((peer_id,), short, b"".join(buffers))
+            return
+        previous_term = engine.term if is_own else self._journal.term_at(previous)
+        assert previous_term is not None, f"entry {previous} before a message is not here"
+        self._message.term, request = engine.term, self._request
+        request.previous_index, request.previous_term, request.count = previous, previous_term, count
+        request.commit_index, request.round, request.sync_policy = engine.commit_index, number, policy
+        self._network.send(peer_id, self._message, buffers)

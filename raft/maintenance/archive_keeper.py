@@ -1,0 +1,140 @@
+"""ArchiveKeeper: lets this node have the archive files that the nodes have agreed upon, and no others.
+
+A file that is missing is fetched as a damaged one is: by the Repairer.
+
+A file that no entry names may still be named: the entry may be on its way, or this node may not have applied
+it yet. But each file says which others it was made to replace. When those have been replaced by something
+else, it can never be named any more, and goes. Until then the file is *unpublished*, and the node reports it
+to the leader. If the attempt that wrote it was abandoned, the leader's cleaner proposes such a replacement.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from quorumlog.proto.peer_pb2 import FilesHeld, HoldFiles, PeerMessage
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.context import Site
+from quorumlog.storage.archive.archive import archive_file
+
+logger = logging.getLogger(__name__)
+
+LOOK_S: Final = 1.0
+WANTED_S: Final = 30.0  # a leader that wants files to be held says so again and again
+_READ_FILES: Final = 256  # in one job of the worker, which also seals segments
+
+
+class ArchiveKeeper:
+    """See the module."""
+
+    def __init__(self, site: Site) -> None:
+        self._archive = site.log.archive
+        self._log = site.log
+        self._engine = site.engine
+        self._durability = site.durability
+        self._replay_end = site.log.last_index
+        self._machine = site.machine
+        self._network = site.host.network
+        self._worker = site.host.seal_worker
+        self._clock = site.host.clock
+        self._wake = site.wake
+        self._offered: dict[int, float] = {}  # files that a leader wants to name: until when they are fetched
+        self._useless_since: dict[int, int] = {}  # by file: the entry that was applied then
+        self._is_removing = self._is_reading = False
+        self._look_at = 0.0
+        self._sessions = site.peers.sessions
+        self._unpublished: dict[int, int] = {}  # at any node, by topic id: the entry that the files replace
+
+    def deadline(self) -> float:
+        """Return when to look again."""
+        return self._look_at
+
+    def tick(self, now: float) -> None:
+        """See which files are missing, and which are of no use."""
+        self._look_at = now + LOOK_S
+        archive = self._archive
+        lacking, unlisted, named_index = archive.differences
+        if not (named_index or archive.here or self._offered):
+            return  # most logs
+        self._offered = {file: until for file, until in self._offered.items() if until > now}
+        if lacking or self._offered or archive.missing:
+            offered = {file for file in self._offered if file not in archive.here}
+            archive.missing = frozenset(map(archive_file, lacking | offered))
+        if not self._is_removing:
+            self._remove(self._useless(unlisted))
+            self._report(file for file in unlisted if file not in self._useless_since)
+        self._read_origins(archive.differences.unlisted)
+        # Under the policy `os` an idle log would never be synced, and redacted records would stay on disk.
+        self._durability.wanted_index = max((named_index, *self._useless_since.values()))
+
+    def on_hold(self, peer_id: str, message: HoldFiles) -> None:
+        """A leader wants this node to have some files. Say which of them are here, and fetch the others."""
+        self._offered = dict.fromkeys(message.files, self._clock() + WANTED_S)
+        self._look_at = self._clock()
+        self._wake()
+        held = FilesHeld(files=[file for file in message.files if file in self._archive.here])
+        self._network.send(peer_id, PeerMessage(term=self._engine.term, files_held=held))
+
+    def on_held(self, message: FilesHeld) -> None:
+        """Note a node's unpublished files."""
+        for topic_id, replaces in zip(message.unpublished_topics, message.unpublished_replaces, strict=False):
+            self._unpublished[topic_id] = max(replaces, self._unpublished.get(topic_id, 0))
+
+    def take_unpublished(self) -> dict[int, int]:
+        """See ReplicatedLog."""
+        taken, self._unpublished = self._unpublished, {}
+        return taken
+
+    def _report(self, files: Iterable[int]) -> None:
+        known = self._archive.origins
+        origins = {known[file] for file in files if file in known and file not in self._offered}
+        if not origins:
+            return
+        topics, replaces = zip(*sorted(origins), strict=True)
+        report = FilesHeld(unpublished_topics=topics, unpublished_replaces=replaces)
+        if self._engine.leads:
+            self.on_held(report)
+        elif (leader_id := self._engine.leader_id) is not None and leader_id in self._sessions:
+            self._network.send(leader_id, PeerMessage(term=self._engine.term, files_held=report))
+
+    def _useless(self, unlisted: Iterable[int]) -> Sequence[int]:
+        """Return the files that no entry can name any more, if what decided so is on this node's disk."""
+        applied = self._engine.applied_index
+        useless = [file for file in unlisted if file not in self._offered and not self._may_be_named(file)]
+        self._useless_since = {file: self._useless_since.get(file, applied) for file in useless}
+        return [file for file, index in self._useless_since.items() if index <= self._log.durable_index]
+
+    def _may_be_named(self, file: int) -> bool:
+        if archive_file(file) in self._log.fenced:
+            # If it was replaced, no peer can repair it. If a new entry names it, it is fetched again.
+            return self._engine.applied_index < min(self._replay_end, self._log.last_index)
+        origin = self._archive.origins.get(file)
+        return origin is None or self._machine.may_archive(origin)
+
+    def _read_origins(self, unlisted: Iterable[int]) -> None:
+        archive, fenced = self._archive, self._log.fenced
+        unknown = [
+            file for file in unlisted if file not in archive.origins and archive_file(file) not in fenced
+        ]
+        if unknown and not self._is_reading:
+            self._is_reading = True
+            self._worker.submit(lambda: archive.read_origins(unknown[:_READ_FILES]), self._origins_read)
+
+    def _origins_read(self, error: BaseException | None) -> None:
+        self._is_reading = False
+        if error is not None:
+            fail(error)
+
+    def _remove(self, files: Sequence[int]) -> None:
+        if files:
+            logger.info("%d archive files go", len(files))
+            self._is_removing = True
+            self._archive.forget(files)
+            self._worker.submit(lambda: self._archive.remove(files), self._removed)
+
+    def _removed(self, error: BaseException | None) -> None:
+        self._is_removing = False
+        if error is not None:
+            fail(error)

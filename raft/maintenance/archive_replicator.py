@@ -1,0 +1,119 @@
+"""FileSpreader: brings new archive files to the other nodes before an entry names them.
+
+From that entry on all nodes read the files in place of the log. So most of them must have them by then.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from quorumlog.proto.peer_pb2 import FetchSegment, FilesHeld, HoldFiles, PeerMessage
+from quorumlog.raft.base.errors import Busy, NotConfirmed, NotLeader, RaftError
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+
+ASK_S: Final = 0.5
+# With a majority: so long it waits for the other connected nodes. Later they answer no reads of these records
+# until they have the files.
+PATIENCE_S: Final = 10.0
+
+
+@dataclass(slots=True)
+class _Spread:
+    files: Sequence[int]
+    timeout_s: float  # without progress
+    deadline: float
+    resolve: Callable[[RaftError | None], None]
+    patience_ends: float = math.inf
+    holders: set[str] = field(default_factory=set)
+    positions: dict[tuple[str, int], float] = field(default_factory=dict)  # the highest, by peer and file
+
+
+class FileSpreader:
+    """See the module. One call at a time."""
+
+    def __init__(self, site: Site, leader: Leader) -> None:
+        self._engine = site.engine
+        self._members = site.members
+        self._sessions = site.peers.sessions
+        self._network = site.host.network
+        self._clock = site.host.clock
+        self._wake = site.wake
+        self._leader = leader
+        self._spread: _Spread | None = None
+        self._ask_at = 0.0
+
+    def begin(
+        self, files: Sequence[int], timeout_s: float, resolve: Callable[[RaftError | None], None]
+    ) -> None:
+        """Resolve when a majority has the files, or after `timeout_s` without progress. Raises Busy."""
+        if self._spread is not None:
+            raise Busy("other archive files are on their way to the nodes")
+        self._spread = _Spread(files, timeout_s, self._clock() + timeout_s, resolve)
+        self._look_now()
+
+    def deadline(self) -> float:
+        """Return when to ask the others again."""
+        return self._ask_at if self._spread is not None else math.inf
+
+    def tick(self, now: float) -> None:
+        """Ask the others; end when they have the files, or the time is up."""
+        spread = self._spread
+        if spread is None:
+            return
+        self._ask_at = now + ASK_S
+        if not self._engine.leads:
+            self._end(NotLeader(self._engine.leader_id, None, self._engine.term))
+        elif self._is_done(spread, now):
+            self._end(None)
+        elif now >= spread.deadline and not now < spread.patience_ends < math.inf:
+            problem = f"copying archive files to a majority made no progress for {spread.timeout_s:g} s"
+            self._end(NotConfirmed(problem))
+        else:
+            message = PeerMessage(term=self._engine.term, hold_files=HoldFiles(files=spread.files))
+            for peer_id in sorted(self._sessions):
+                if peer_id not in spread.holders:
+                    self._network.send(peer_id, message)
+
+    def on_held(self, peer_id: str, message: FilesHeld) -> None:
+        """A peer says which files it has."""
+        spread = self._spread
+        if spread is None:
+            return
+        held = set(message.files)
+        for file in held.intersection(spread.files):
+            self._advance(spread, peer_id, file, math.inf)
+        if held.issuperset(spread.files):
+            spread.holders.add(peer_id)
+            self._look_now()
+
+    def on_fetch(self, peer_id: str, request: FetchSegment) -> None:
+        """A peer requests a chunk, so it has received the earlier ones."""
+        if self._spread is not None and request.base in self._spread.files:
+            self._advance(self._spread, peer_id, request.base, request.position)
+
+    def _advance(self, spread: _Spread, peer_id: str, file: int, position: float) -> None:
+        """Extend the deadline, unless the peer only repeats a copy that has failed."""
+        if position > spread.positions.get((peer_id, file), 0):
+            spread.positions[peer_id, file] = position
+            spread.deadline = self._clock() + spread.timeout_s
+
+    def _look_now(self) -> None:
+        self._ask_at = self._clock()
+        self._wake()
+
+    def _is_done(self, spread: _Spread, now: float) -> bool:
+        voters = self._members.current.voters
+        holding = 1 + sum(self._leader.counts(peer_id) for peer_id in spread.holders)
+        if 2 * holding <= len(voters):
+            return False
+        spread.patience_ends = min(spread.patience_ends, now + PATIENCE_S)
+        return now >= spread.patience_ends or spread.holders >= self._sessions.keys()
+
+    def _end(self, outcome: RaftError | None) -> None:
+        assert self._spread is not None
+        resolve, self._spread = self._spread.resolve, None
+        resolve(outcome)

@@ -1,0 +1,162 @@
+"""The file `confirmed`, beside `term`: what the data directories of peers have confirmed.
+
+    0   8  magic "QLCONF\\0\\0"
+    8   2  u16 format version, 1
+    10  2  0
+    12  4  u32 size of the Confirmations
+    16  16 which file this is: inode u64, born u64 ns; zeros: not said (storage/stamp.py)
+    32  n  Confirmations (proto/peer.proto)
+    ..  4  u32 masked crc32c of all before
+
+Without the file, or with one that cannot be read, the node knows nothing of its peers' past, and learns
+again.
+
+ConfirmationWriter: keeps what the data directories of peers have confirmed in a file.
+
+It replaces the file when a segment begins here and when a peer comes with another directory or process. So
+the file trails by a segment at most, and costs little.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import struct
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from quorumlog.proto.checksum import crc32c, masked
+from quorumlog.proto.peer_pb2 import Confirmations as Message
+from quorumlog.proto.peer_pb2 import Confirmed
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.context import Site
+from quorumlog.raft.maintenance.confirmations import Confirmations
+from quorumlog.storage.errors import NoSpace, SyncFailed
+from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, read_file, replace_file
+from quorumlog.storage.stamp import NO_STAMP, Stamp
+
+logger = logging.getLogger(__name__)
+
+
+NAME: Final = "confirmed"
+MAGIC: Final = b"QLCONF\0\0"
+FORMAT_VERSION: Final = 1
+_HEAD: Final = struct.Struct("<8sHHI16s")
+_CRC: Final = struct.Struct("<I")
+
+
+def load(files: FileSystem, path: Path) -> list[Confirmed]:
+    """Return the records in the file; none if it is missing or cannot be read."""
+    content = read_file(files, path)
+    if content is None:
+        return []
+    try:
+        return decode(content)[0]
+    except ValueError as error:
+        logger.warning("%s: %s: the earlier confirmations of peers are lost", path, error)
+        return []
+
+
+def restamp(files: FileSystem, path: Path) -> None:
+    """Write the file again, if there is one, with its own stamp. Raises OSError, SyncFailed."""
+    if files.exists(path):
+        replace_file(files, path, partial(encode, load(files, path)))
+
+
+def why_copied(files: FileSystem, path: Path) -> str:
+    """Return why the file is a copy of the one that was written; empty: it is not, or cannot be read."""
+    content = read_file(files, path)
+    if content is None:
+        return ""
+    try:
+        said = decode(content)[1]
+    except ValueError:
+        return ""
+    found = files.open(path, writable=False).stamp()
+    return f"{path.name} is {found}; it says that it is {said}" if said.differs(found) else ""
+
+
+def encode(confirmed: list[Confirmed], stamp: Stamp = NO_STAMP) -> bytes:
+    """Return the file's bytes."""
+    body = Message(confirmed=confirmed).SerializeToString(deterministic=True)
+    content = _HEAD.pack(MAGIC, FORMAT_VERSION, 0, len(body), stamp.encode()) + body
+    return content + _CRC.pack(masked(crc32c(content)))
+
+
+def decode(content: bytes) -> tuple[list[Confirmed], Stamp]:
+    """Read the file's bytes: the records, and which file they were written to. Raises ValueError."""
+    if len(content) < _HEAD.size + _CRC.size:
+        raise ValueError(f"{len(content)} bytes, at least {_HEAD.size + _CRC.size} expected")
+    (stated,) = _CRC.unpack(content[-_CRC.size :])
+    actual = masked(crc32c(content[: -_CRC.size]))
+    magic, version, _, size, stamp = _HEAD.unpack_from(content)
+    if (magic, version) != (MAGIC, FORMAT_VERSION) or stated != actual:
+        raise ValueError(f"magic {magic!r}, version {version}, crc {stated:#010x} stated, got {actual:#010x}")
+    body = content[_HEAD.size : -_CRC.size]
+    if len(body) != size:
+        raise ValueError(f"size: expected {size}, got {len(body)}")
+    try:
+        return list(Message.FromString(body).confirmed), Stamp.decode(stamp)
+    except DecodeError as error:
+        raise ValueError("the body is no Confirmations") from error
+
+
+RETRY_S: Final = 1.0  # after the disk was full
+
+
+class ConfirmationWriter:
+    """Reads the file when the node starts, and writes it in the thread that seals; at most one write is under
+    way.
+    """
+
+    def __init__(self, site: Site, confirmations: Confirmations) -> None:
+        self.busy = False
+        self._confirmations = confirmations
+        self._log = site.log
+        self._files = site.hard_state.files
+        self._path = site.hard_state.path.with_name(NAME)
+        self._worker = site.host.seal_worker
+        self._clock = site.host.clock
+        self._base = 0  # of the log's last segment at the newest write; 0: this process has not written yet
+        self._retry_at = 0.0
+        self._lacks_room = False
+        confirmations.take(load(self._files, self._path))
+        confirmations.is_urgent = False
+
+    def deadline(self) -> float:
+        """Return when to write."""
+        is_needed = self._confirmations.is_urgent or self._log.bases[-1] != self._base
+        return self._retry_at if is_needed and not self.busy else math.inf
+
+    def tick(self, now: float) -> None:
+        """Write."""
+        base = self._log.bases[-1]
+        self.busy = True
+        self._confirmations.is_urgent = False
+        write = partial(self._write, self._confirmations.to_wire())
+        self._worker.submit(write, partial(self._done, base))
+
+    def _write(self, confirmed: list[Confirmed]) -> None:
+        try:
+            replace_file(self._files, self._path, partial(encode, confirmed))
+        except OSError as error:
+            if error.errno in NO_SPACE_ERRORS:
+                raise NoSpace(f"{self._path}: {error}") from error
+            raise SyncFailed(f"{self._path}: {error}") from error
+
+    def _done(self, base: int, error: BaseException | None) -> None:
+        self.busy = False
+        if isinstance(error, NoSpace):
+            if not self._lacks_room:  # it tries again and again
+                logger.warning("the confirmations of peers are not written yet: %s", error)
+            self._lacks_room = True
+            self._confirmations.is_urgent = True
+            self._retry_at = self._clock() + RETRY_S
+        elif error is not None:
+            fail(error)
+        else:
+            self._base = base
+            self._lacks_room = False

@@ -1,0 +1,193 @@
+"""Compares how long the leader and its followers take to make the same entries durable.
+
+Transfers leadership away from a full or persistently slow disk. disk_watch.py handles a hung one.
+
+The leader transfers only if the other voters form a majority without it, and their disks are better:
+
+    full   a write found no space here, and they report space for the largest entry
+    slow   they make the same entries durable much sooner (sync_comparison.py)
+
+So leadership stays where it is if all disks are alike. A fault can also follow the leader's role: its extra
+I/O may slow any disk, and free space does not show a quota. Such transfers back off exponentially.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import math
+from collections.abc import Iterable
+from functools import partial
+from typing import Final
+
+from quorumlog.proto.peer_pb2 import CheckSpace, CheckSpaceReply, PeerMessage
+from quorumlog.raft.base.alarms import LOOK_BYTES, Alarm
+from quorumlog.raft.base.errors import TransferFailed
+from quorumlog.raft.base.stages import EntryTimes
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+from quorumlog.raft.proposals import ENTRY_BYTES_MAX
+from quorumlog.raft.syncer import Syncer
+from quorumlog.raft.transfer import Transfer, TransferOutcome
+
+logger = logging.getLogger(__name__)
+
+SLOW_S: Final = 0.05  # a shorter delay is not worth a leader change
+# Equal disks can differ by a factor of two, because an entry may have to wait for the previous fsync.
+SLOW_FACTOR: Final = 4
+SUSTAINED_S: Final = 2.0  # the total delay of slow samples at which the disk counts as slow
+SAMPLE_S_MAX: Final = 1.0  # one long fsync is never enough
+
+
+class SyncComparison:
+    """Samples one entry at a time, from the timestamps that the leader keeps for its metrics.
+
+    A sample is slow if a majority without the leader acknowledged the entry SLOW_FACTOR times sooner than
+    the leader synced it. A slow sample adds its delay to a total, and any other sample halves the total.
+    """
+
+    def __init__(self, site: Site) -> None:
+        self._node_id = site.config.node_id
+        self._stages = site.stages
+        self._members = site.members
+        self.reset()
+
+    def reset(self) -> None:
+        """Discard the samples of an earlier leadership."""
+        self.delay_s = 0.0  # of the latest sample
+        self._entry: EntryTimes | None = None
+        self._sampled_until = -math.inf
+        self._total_s = 0.0
+
+    def sample(self, now: float) -> list[str]:
+        """Return the faster voters if this node's disk is persistently slow, and otherwise none."""
+        entry = self._entry or self._stages.newest
+        if entry is None or entry.appended_s < self._sampled_until:  # samples must not share an fsync
+            return []
+        # Under a weak sync policy, an entry is committed without waiting for the disk.
+        finished_at = entry.held_s.get(self._node_id, entry.committed_s)
+        self.delay_s = (finished_at or now) - entry.appended_s
+        voters, limit = self._members.current.voters, entry.appended_s + self.delay_s / SLOW_FACTOR
+        faster = [name for name, held_at in entry.held_s.items() if name in voters and held_at < limit]
+        is_slow = self.delay_s >= SLOW_S and 2 * len(faster) > len(voters)
+        total_s = self._total_s + min(self.delay_s, SAMPLE_S_MAX) if is_slow else self._total_s / 2
+        self._entry = None if finished_at else entry
+        if finished_at:
+            self._sampled_until, self._total_s = finished_at, min(total_s, SUSTAINED_S)
+        return faster if total_s >= SUSTAINED_S else []
+
+
+RETRY_S: Final = 5.0  # after a failed transfer, which has paused writes
+BACKOFF_S_MIN: Final = 10.0
+BACKOFF_S_MAX: Final = 3600.0
+BACKOFF_FACTOR: Final = 4
+# Saving a term and a vote takes up to six fsyncs on the event loop. With fsyncs this slow, a leader first
+# redirects its clients, which would otherwise wait for all six.
+BLOCKING_S: Final = 0.2
+
+
+class DiskHandover:
+    """Decides at each heartbeat whether another voter should lead."""
+
+    def __init__(self, site: Site, leader: Leader, transfer: Transfer, syncer: Syncer) -> None:
+        self._site = site
+        self._clock = site.host.clock
+        self._leader = leader
+        self._transfer = transfer
+        self._syncer = syncer
+        self._comparison = SyncComparison(site)
+        self._timeout_s = 2 * site.config.election_timeout_s_max  # of a transfer, and of the evidence for it
+        self._was_slow = False
+        self._backoff_s = BACKOFF_S_MIN
+        self._backoff_until = -math.inf
+        self.start()
+
+    def start(self) -> None:
+        """Begin a leadership, without the evidence of an earlier one."""
+        self._comparison.reset()
+        self._full_count = self._site.alarms.full_count
+        self._has_space_until: dict[str, float] = {}
+        self._full_until = self._retry_at = self._redirects_until = -math.inf
+        self._last_target = ""
+
+    @property
+    def is_unhealthy(self) -> bool:
+        """Whether the disk is full, or has cost this node its leadership and is still slow."""
+        is_slow = self._was_slow and self._syncer.last_s >= SLOW_S
+        return is_slow or not self._has_space(LOOK_BYTES)
+
+    @property
+    def is_redirecting(self) -> bool:
+        """Whether clients are still leaving this node, so that it must not block on its slow disk."""
+        return self._clock() < self._redirects_until
+
+    def on_heartbeat(self) -> None:
+        """Collect evidence, and start a transfer if it suffices."""
+        now, alarms = self._clock(), self._site.alarms
+        # The alarm alone is not enough: each small write that still fits clears it.
+        if alarms.full_count != self._full_count or Alarm.DISK_FULL in alarms.raised:
+            self._full_count, self._full_until = alarms.full_count, now + self._timeout_s
+        faster = self._comparison.sample(now)
+        if now < self._full_until:
+            self._leave_full_disk(now)
+        elif faster and now >= self._backoff_until and self._begin(faster, "slow", backs_off=True):
+            self._was_slow = True
+            if max(self._comparison.delay_s, self._syncer.last_s) >= BLOCKING_S:
+                self._redirects_until = now + self._timeout_s
+
+    def on_request(self, peer_id: str) -> None:
+        """Tell the leader whether this node has the disk space to replace it."""
+        reply = CheckSpaceReply(has_space=self._has_space(ENTRY_BYTES_MAX))
+        self._site.host.network.send(
+            peer_id, PeerMessage(term=self._site.engine.term, check_space_reply=reply)
+        )
+
+    def on_reply(self, peer_id: str, reply: CheckSpaceReply) -> None:
+        """Record a follower's report."""
+        self._has_space_until[peer_id] = self._clock() + self._timeout_s if reply.has_space else -math.inf
+
+    def _has_space(self, size: int) -> bool:
+        return Alarm.DISK_FULL not in self._site.alarms.raised and self._free_bytes() >= size
+
+    def _free_bytes(self) -> int:
+        try:
+            return self._site.log.free_bytes
+        except OSError:  # DirectoryWatch reports a directory that is gone
+            return 0
+
+    def _leave_full_disk(self, now: float) -> None:
+        # A node that would report space could be handed the leadership back.
+        backs_off = self._free_bytes() >= ENTRY_BYTES_MAX
+        if backs_off and now < self._backoff_until:
+            return
+        with_space = [name for name, until in self._has_space_until.items() if now < until]
+        if not self._begin(with_space, "full", backs_off=backs_off):
+            request = PeerMessage(term=self._site.engine.term, check_space=CheckSpace())
+            for peer_id in self._responsive(self._leader.progress):
+                self._site.host.network.send(peer_id, request)
+
+    def _responsive(self, peer_ids: Iterable[str]) -> list[str]:
+        return [name for name in peer_ids if self._leader.answers(name, self._timeout_s)]
+
+    def _begin(self, better: Iterable[str], fault: str, *, backs_off: bool) -> bool:
+        """Start a transfer to one of the `better` voters if they are a majority; return whether it began."""
+        voters, progress = self._responsive(better), self._leader.progress
+        if self._clock() < self._retry_at or 2 * len(voters) <= len(self._site.members.current.voters):
+            return False
+        target = max(voters, key=lambda name: (name != self._last_target, progress[name].match))
+        with contextlib.suppress(TransferFailed):  # a membership change has to be committed first
+            self._transfer.begin(target, self._timeout_s, partial(self._finished, backs_off))
+            self._last_target = target
+            logger.warning("this node's disk is %s: transferring leadership to %s", fault, target)
+        return self._transfer.is_under_way
+
+    def _finished(self, backs_off: bool, outcome: TransferOutcome) -> None:
+        now = self._clock()
+        if self._site.engine.leads:
+            logger.warning("leadership transfer failed: %s", outcome)
+            self._retry_at = now + RETRY_S
+        elif backs_off:
+            if now > self._backoff_until + BACKOFF_S_MAX:
+                self._backoff_s = BACKOFF_S_MIN
+            self._backoff_until = now + self._backoff_s
+            self._backoff_s = min(BACKOFF_FACTOR * self._backoff_s, BACKOFF_S_MAX)

@@ -1,0 +1,86 @@
+"""DiskWatch: notices a disk whose sync does not return.
+
+A leader whose fdatasync hangs hears its followers and is heard by them, so no election would ever replace it,
+and yet it acknowledges nothing. So each node watches its own sync:
+
+    half the limit   the alarm DISK_STALLED, on every node
+    the limit        a leader hands over, if a majority of the others holds the entries that it cannot sync;
+                     if that fails, it falls silent: the others elect one of them
+    until it ends    the node does not stand in elections
+
+Without that majority the leader goes on: another one could acknowledge no more than this one.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from typing import Final
+
+from quorumlog.raft.base.alarms import Alarm
+from quorumlog.raft.base.errors import RaftError
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+from quorumlog.raft.syncer import Syncer
+from quorumlog.raft.transfer import Transfer, TransferOutcome
+
+logger = logging.getLogger(__name__)
+
+ELECTION_TIMEOUTS: Final = 10  # a sync may take long on a busy disk; a hung one never ends
+LIMIT_S_MIN: Final = 2.0
+LOOK_S: Final = 0.1  # how often it is looked at, once half the limit has passed
+
+
+class DiskWatch:
+    """See the module."""
+
+    def __init__(self, site: Site, leader: Leader, transfer: Transfer, syncer: Syncer) -> None:
+        self._alarms = site.alarms
+        self._clock = site.host.clock
+        self._limit_s = max(LIMIT_S_MIN, ELECTION_TIMEOUTS * site.config.election_timeout_s_min)
+        self._leader = leader
+        self._transfer = transfer
+        self._hand_over_s = 2 * site.config.election_timeout_s_max
+        self._syncer = syncer
+        self._is_handing_over = False
+        self._look_at = 0.0
+
+    @property
+    def is_stalled(self) -> bool:
+        """Has the sync that is under way taken longer than the limit?"""
+        return self._syncer.busy_s(self._clock()) >= self._limit_s
+
+    def deadline(self) -> float:
+        """Return when to look again: at half the limit, and then often, while the alarm is raised."""
+        if Alarm.DISK_STALLED in self._alarms.raised or self._leader.is_silent:
+            return self._look_at
+        return self._syncer.began + self._limit_s / 2 if self._syncer.busy else math.inf
+
+    def tick(self, now: float) -> None:
+        """Raise or lower the alarm, and step down if the disk hangs."""
+        self._look_at = now + LOOK_S
+        busy_s = self._syncer.busy_s(now)
+        if busy_s < self._limit_s / 2:
+            self._alarms.lower(Alarm.DISK_STALLED, "the disk answers again")
+        else:
+            self._alarms.raise_(Alarm.DISK_STALLED, f"a sync of the log has not returned for {busy_s:.1f} s")
+        if not self._leader.leads_others or busy_s < self._limit_s:
+            self._leader.is_silent = False
+        elif not (self._leader.is_silent or self._is_handing_over) and self._leader.others_hold(
+            self._syncer.target
+        ):
+            self._step_down()
+
+    def _step_down(self) -> None:
+        logger.error("this node's disk is stalled, and the others hold the entries: handing leadership over")
+        self._is_handing_over = True
+        try:
+            self._transfer.begin(None, self._hand_over_s, self._handed_over)
+        except RaftError as error:
+            self._handed_over(error)
+
+    def _handed_over(self, outcome: TransferOutcome) -> None:
+        self._is_handing_over = False
+        if isinstance(outcome, RaftError) and self._leader.leads_others:
+            logger.error("falling silent, so that the others elect a leader: %s", outcome)
+            self._leader.is_silent = True

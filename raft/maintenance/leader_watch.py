@@ -1,0 +1,61 @@
+"""Logs which node leads, and warns while this node knows of no leader."""
+
+from __future__ import annotations
+
+import logging
+import math
+from typing import Final
+
+from quorumlog.raft.base.status import Leadership
+from quorumlog.raft.context import Site
+
+logger = logging.getLogger(__name__)
+
+WARN_AFTER_S: Final = 5.0  # several elections would have finished by then
+REPEAT_S: Final = 30.0  # also the time that peers get to start, before a new process warns
+
+
+class LeaderWatch:
+    """Tracks how long this node has been without a leader."""
+
+    def __init__(self, site: Site) -> None:
+        self._node_id = site.config.node_id
+        self._members = site.members
+        self._sessions = site.peers.sessions
+        self._clock = site.host.clock
+        self._lost_at: float | None = self._clock()
+        self._warn_at = self._clock() + REPEAT_S
+
+    @property
+    def leaderless_s(self) -> float:
+        """How long no leader has been known; 0 while there is one."""
+        return 0.0 if self._lost_at is None else self._clock() - self._lost_at
+
+    def changed(self, before: Leadership, after: Leadership) -> None:
+        """Record a change of role, term or leader. The replica logs this node's own leadership."""
+        if after.leader_id is not None:
+            self._lost_at, self._warn_at = None, math.inf
+            if after.leader_id != self._node_id:
+                logger.info("term %d: %s is the leader", after.term, after.leader_id)
+        elif before.leader_id is not None:
+            self._lost_at = self._clock()
+            self._warn_at = self._lost_at + WARN_AFTER_S
+            if before.leader_id != self._node_id:
+                logger.info("term %d: lost the leader %s", before.term, before.leader_id)
+
+    def deadline(self) -> float:
+        """Return when the next warning is due."""
+        return self._warn_at
+
+    def tick(self, now: float) -> None:
+        """Warn, and name the voters that this node cannot reach."""
+        self._warn_at = now + REPEAT_S
+        voters = self._members.current.voters
+        missing = sorted(voters - {self._node_id, *self._sessions})
+        logger.warning(
+            "no leader for %.0f s: an election needs %d of %d voters; %s",
+            self.leaderless_s,
+            len(voters) // 2 + 1,
+            len(voters),
+            f"not connected to {', '.join(missing)}" if missing else "all are connected, check their alarms",
+        )

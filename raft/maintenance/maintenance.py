@@ -1,0 +1,117 @@
+"""Upkeep: seals, checks, repairs and drops files, and keeps what the directories of peers have confirmed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from quorumlog.proto.checksum import Buffer
+from quorumlog.proto.peer_pb2 import FetchSegment, FilesHeld, SegmentChunk
+from quorumlog.raft.cluster_clock import ClusterClock
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+from quorumlog.raft.maintenance.archive_keeper import ArchiveKeeper
+from quorumlog.raft.maintenance.archive_replicator import FileSpreader
+from quorumlog.raft.maintenance.backfill import Completer
+from quorumlog.raft.maintenance.confirmation_exchange import ConfirmationExchange
+from quorumlog.raft.maintenance.confirmation_file import ConfirmationWriter
+from quorumlog.raft.maintenance.confirmations import Confirmations
+from quorumlog.raft.maintenance.repairer import Repairer
+from quorumlog.raft.maintenance.retention import Retention
+from quorumlog.raft.maintenance.scrubber import Scrubber
+from quorumlog.raft.maintenance.sealer import Sealer
+from quorumlog.raft.maintenance.segment_server import SegmentServer
+from quorumlog.raft.schedule import Part
+from quorumlog.storage.log import Log
+
+LOOK_S: Final = 1.0  # each sync looks, too
+
+
+class DirectoryWatch:
+    """Notices that the data directory was deleted or moved, even while nothing is written."""
+
+    def __init__(self, log: Log) -> None:
+        self._log = log
+        self._look_at = 0.0
+
+    def deadline(self) -> float:
+        """Return when to look again."""
+        return self._look_at
+
+    def tick(self, now: float) -> None:
+        """Raise DirectoryGone if the directory is not there."""
+        self._look_at = now + LOOK_S
+        self._log.check_directory()
+
+
+class Upkeep:
+    """See the module. `parts`: those with timed work, by name."""
+
+    def __init__(
+        self,
+        site: Site,
+        leader: Leader,
+        cluster_clock: ClusterClock,
+        repaired: Callable[[], None],
+        is_installing: Callable[[], bool],
+        leader_commit: Callable[[], int],
+    ) -> None:
+        """`repaired`: a damaged file is whole again. `is_installing`: is the whole log being replaced?"""
+        self.confirmations = Confirmations(site.config.directory_id)
+        self.exchange = ConfirmationExchange(site, leader, self.confirmations)
+        self.retention = Retention(site, leader, cluster_clock)
+        self.sealer = Sealer(site)
+        self.scrubber = Scrubber(site)
+        self.repairer = Repairer(site, repaired, leader_commit)
+        self.completer = Completer(site, is_installing)
+        self.segment_server = SegmentServer(site)
+        self.archive_keeper = ArchiveKeeper(site)
+        self.spreader = FileSpreader(site, leader)
+        self.parts: dict[str, Part] = {
+            "retention": self.retention,
+            "confirm": self.exchange,
+            "directory": DirectoryWatch(site.log),
+            "recorder": ConfirmationWriter(site, self.confirmations),
+            "sealer": self.sealer,
+            "scrubber": self.scrubber,
+            "repairer": self.repairer,
+            "completer": self.completer,
+            "archive": self.archive_keeper,
+            "spreader": self.spreader,
+        }
+
+    @property
+    def is_writing(self) -> bool:
+        """Is a file being sealed or dropped?"""
+        return self.sealer.busy or self.retention.busy
+
+    def peer_connected(self) -> None:
+        """Ask for files again: the new peer may have them."""
+        self.repairer.peer_connected()
+        self.completer.peer_connected()
+
+    def on_fetch(self, peer_id: str, session: int, request: FetchSegment) -> None:
+        """Serve a chunk of a file."""
+        self.spreader.on_fetch(peer_id, request)
+        self.segment_server.on_request(peer_id, session, request)
+
+    def on_held(self, peer_id: str, message: FilesHeld) -> None:
+        """Take a peer's report of its archive files."""
+        self.spreader.on_held(peer_id, message)
+        self.archive_keeper.on_held(message)
+
+    def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
+        """Take a piece of a file that was asked for."""
+        self.repairer.on_chunk(peer_id, chunk, attachment)
+        self.completer.on_chunk(peer_id, chunk, attachment)
+
+    def begin_anew(self) -> None:
+        """The log or its state was replaced: forget the segments to seal, and end the scrubber's walk."""
+        self.sealer.clear()
+        self.scrubber.abandon()
+
+    def stop(self) -> None:
+        """Begin nothing more."""
+        self.scrubber.stop()
+        self.repairer.stop()
+        self.completer.stop()

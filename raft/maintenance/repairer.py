@@ -1,0 +1,234 @@
+"""Repairer: replaces damaged sealed files by good copies from other nodes, while everything else goes on.
+
+An archive file that has not come here yet is fetched in the same way.
+
+It repairs one file at a time, the newest segment first, since a log file is checked against the one that
+follows it:
+
+    look    check the file once more: a misread file is good, and the log can make an index
+    fetch   ask one peer, piece by piece, one under way; the pieces go to a file of another name
+    check   the whole copy, as the scrubber would: every frame, the chain on both sides, checksums, size
+    install make it durable, rename it into the place of the damaged one, lift the fence
+
+If a peer does not answer, lacks the file, or has it damaged too, the repairer asks the next one; when there
+is none left, it asks all again after a while. It installs nothing that has not passed the check, and does not
+touch the damaged file before. It does not matter which node leads: replicas are the same, byte for byte.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Final
+
+from quorumlog.proto.checksum import Buffer
+from quorumlog.proto.peer_pb2 import SegmentChunk
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.context import Site
+from quorumlog.raft.maintenance.script_runner import Script, ScriptRunner, checked
+from quorumlog.storage.archive.archive import Archive
+from quorumlog.storage.check import FileCheck
+from quorumlog.storage.copy import Copy
+from quorumlog.storage.errors import Damaged
+from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.log import Log
+
+logger = logging.getLogger(__name__)
+
+RETRY_S: Final = 10.0  # after no peer could help, or the disk was full
+
+_ORDER: Final = ("log", "index", "view", "state", "data")
+
+
+class Repairer:
+    """Repairs fenced files. `tick`, `on_chunk` and the worker's callbacks come on one thread."""
+
+    def __init__(self, site: Site, repaired: Callable[[], None], leader_commit: Callable[[], int]) -> None:
+        """`repaired` is called after each fence that was lifted.
+
+        `leader_commit` returns the highest commit index that a leader has sent.
+        """
+        self._engine = site.engine
+        self._leader_commit = leader_commit
+        self._log = site.log
+        self._sessions = site.peers.sessions
+        self._worker = site.host.seal_worker
+        self._clock = site.host.clock
+        self._repaired = repaired
+        self._runner = ScriptRunner(site, self._ended)
+        self._file: SealedFile | None = None
+        self._copy: Copy | None = None
+        self._not_before: dict[SealedFile, float] = {}
+        self._given_up: set[SealedFile] = set()  # no peer has them, and the log says so
+        self._report_after: dict[SealedFile, int] = {}  # by missing file: the entry to apply first
+        self._is_stopped = False
+
+    @property
+    def repairing(self) -> SealedFile | None:
+        """The file that is being repaired."""
+        return self._file
+
+    @property
+    def is_in_vain(self) -> bool:
+        """Did no peer have any of the fenced files when the repairer asked last?"""
+        return all(file in self._not_before for file in self._log.fenced)
+
+    @property
+    def _wanted(self) -> Collection[SealedFile]:
+        """The files that are damaged, or not here yet."""
+        missing = self._log.archive.missing
+        return missing | self._log.fenced.keys() if missing else self._log.fenced
+
+    def stop(self) -> None:
+        """Begin nothing more, and follow up on nothing."""
+        self._is_stopped = True
+        self._runner.stop()
+
+    def deadline(self) -> float:
+        """Return when to give up on a peer, or to begin: at once if a file waits."""
+        if self._runner.is_running or self._is_stopped:
+            return self._runner.deadline()
+        return min((self._not_before.get(file, -math.inf) for file in self._wanted), default=math.inf)
+
+    def tick(self, now: float) -> None:
+        """Begin the repair that is due, give up on a peer that does not answer."""
+        self._runner.tick(now)
+        if not self._runner.is_running and self._wanted and not self._is_stopped:
+            self._begin(now)
+
+    def peer_connected(self) -> None:
+        """Ask again: the new peer may have a good copy."""
+        self._not_before.clear()
+
+    def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
+        """Take a reply; drop one that has no request."""
+        self._runner.on_chunk(peer_id, chunk, attachment)
+
+    def _begin(self, now: float) -> None:
+        wanted = self._wanted
+        self._not_before = {file: moment for file, moment in self._not_before.items() if file in wanted}
+        self._report_after = {file: index for file, index in self._report_after.items() if file in wanted}
+        due = [file for file in wanted if self._not_before.get(file, now) <= now]
+        if due:
+            self._file = min(due, key=place_in_queue)
+            self._runner.begin(self._repair(self._file))
+
+    def _ended(self, is_repaired: bool) -> None:
+        file, self._file = self._file, None
+        copy, self._copy = self._copy, None
+        assert file is not None
+        if copy is not None:
+            self._worker.submit(copy.discard, _discarded)
+        if is_repaired:
+            self._given_up.discard(file)
+            logger.log(_level_of(file), "%s is whole again", file.name)
+            self._repaired()
+        elif file in self._wanted:
+            self._not_before[file] = self._clock() + RETRY_S
+
+    def _is_still_needed(self, file: SealedFile) -> bool:
+        """Rule out an archive file that the peers have deleted for an entry not yet applied here."""
+        if file in self._log.fenced:
+            return True
+        if self._engine.leader_id is None or file.base not in self._log.archive.differences.lacking:
+            return False
+        newest = max(self._log.last_index, self._leader_commit())
+        return self._engine.applied_index >= min(newest, self._report_after.setdefault(file, newest))
+
+    # The scripts -----------------------------------------------------------------------------
+
+    def _repair(self, file: SealedFile) -> Script:
+        log = self._holder_of(file)
+        if file.suffix == "index":
+            return (yield from self._remake_index(file))
+        try:
+            check = log.begin_check(file)
+            yield from checked(check)
+        except Damaged as damage:
+            if damage.file != file.name:
+                raise
+        else:
+            log.lift_fence(file)
+            yield from self._look_at_index(check)
+            return True
+        tried: set[str] = set()
+        while (peer_id := min(set(self._sessions) - tried, default=None)) is not None:
+            tried.add(peer_id)
+            if (yield from self._repair_from(peer_id, file)):
+                return True
+        if tried and file not in self._given_up and self._is_still_needed(file):
+            self._given_up.add(file)  # it may take days until another peer is there
+            logger.error("%s: no peer has a good copy; asking again every %.0f s", file.name, RETRY_S)
+        return False
+
+    def _remake_index(self, file: SealedFile) -> Script:
+        log = self._log
+        check = log.begin_check(SealedFile(file.base, "log"), with_index=True)
+        yield from checked(check)
+        assert check.log is not None
+        copy = self._copy = yield partial(log.begin_copy, file)
+        yield partial(copy.write, check.log.index_bytes)
+        yield copy.sync
+        log.install_copy(copy, check.log.neighbours)
+        self._copy = None
+        return True
+
+    def _holder_of(self, file: SealedFile) -> Log | Archive:
+        return self._log.archive if file.suffix == "data" else self._log
+
+    def _repair_from(self, peer_id: str, file: SealedFile) -> Script:
+        log = self._holder_of(file)
+        copy = self._copy = yield partial(log.begin_copy, file)
+        if not (yield from self._runner.fetch(peer_id, copy, partial(self._fits, peer_id, file))):
+            return False
+        check = log.begin_check(file, copy.content)
+        try:
+            yield from checked(check)
+        except Damaged as damage:
+            logger.error("the copy from %s is damaged, too: %s", peer_id, damage)
+            return False
+        yield copy.sync
+        log.install_copy(copy, check.log.neighbours if check.log is not None else None)
+        self._copy = None
+        logger.log(_level_of(file), "%s: copied from %s, %d bytes", file.name, peer_id, copy.size)
+        yield from self._look_at_index(check)
+        return True
+
+    def _look_at_index(self, check: FileCheck) -> Script:
+        """A bad index may be what made a good log file look bad, or have hidden behind a bad one."""
+        if check.log is not None:
+            file = SealedFile(check.log.neighbours.base, "index")
+            try:
+                if self._log.has_file(file):
+                    yield from checked(self._log.begin_check(file, log=check.log))
+            except Damaged as damage:
+                self._log.report(damage)
+        return True
+
+    def _fits(self, peer_id: str, file: SealedFile, chunk: SegmentChunk) -> bool:
+        """Is the peer's state as of the same entry as here? The file itself names only its index."""
+        if file.suffix != "state":
+            return True
+        header = self._log.header_of(file.base)
+        expected = (header.previous_term, header.previous_chain)
+        if (chunk.previous_term, chunk.previous_chain) == expected:
+            return True
+        logger.error("%s: the one of %s follows another entry %d", file.name, peer_id, file.base - 1)
+        return False
+
+
+def place_in_queue(file: SealedFile) -> tuple[bool, int, int]:
+    """Return what sorts files as they are repaired: segments first, the newest of them before the others."""
+    return file.suffix == "data", -file.base, _ORDER.index(file.suffix)
+
+
+def _level_of(file: SealedFile) -> int:
+    """Return how loudly the log tells of a copy: archive files are copied all the time."""
+    return logging.INFO if file.suffix == "data" else logging.WARNING
+
+
+def _discarded(error: BaseException | None) -> None:
+    if error is not None:
+        fail(error)

@@ -1,0 +1,188 @@
+"""Retention: drops the segments before the log's agreed start, the same ones on every node.
+
+The node's cleaner decides where the log starts, and a command makes it part of the machine's state. Each node
+then drops for itself, when the state of the new first segment is durable there; a node that restarts drops
+the segments it still has.
+
+Retention does not wait for followers: one that lacks dropped entries gets a snapshot. Only a connected
+follower may hold the decision up, for PATIENCE_S.
+"""
+
+from __future__ import annotations
+
+import logging
+from bisect import bisect_right
+from collections.abc import Callable
+from typing import Final
+
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.cluster_clock import ClusterClock
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+from quorumlog.raft.progress import State
+from quorumlog.storage.drop import Drop
+from quorumlog.storage.errors import Damaged, NoSpace
+
+logger = logging.getLogger(__name__)
+
+CHECK_S: Final = 1.0
+PATIENCE_S: Final = 30.0
+HEARD_S: Final = 1.0  # a peer that answered so lately is connected
+# The retention clock gains this part of the passing time on a clock that jumped ahead: an hour takes ten
+# hours, in which the clock may be set right. A machine that was suspended looks the same; that only delays
+# what is to go.
+CATCH_UP: Final = 0.1
+
+
+class RetentionClock:
+    """The time that decides what is old enough to delete. Read it once a second.
+
+    A record's age counts from the time in its entry. A clock that jumps ahead could delete records early, so
+    this clock approaches a jump gradually, and is never ahead of a majority of the voters.
+
+    - If the wall clock is set back, it follows at once, and returns at once when that is corrected.
+    - It gains on the time that really passed at most CATCH_UP of it.
+    - One node whose clock is a year ahead makes nothing old, even as the leader.
+    """
+
+    def __init__(
+        self,
+        monotonic: Callable[[], float],
+        wall_clock_ms: Callable[[], int],
+        voters_ms: Callable[[], int | None],
+    ) -> None:
+        """`voters_ms`: see ClusterClock.reached_ms."""
+        self._monotonic = monotonic
+        self._wall_clock_ms = wall_clock_ms
+        self._voters_ms = voters_ms
+        self._read_at = monotonic()
+        self._reached_ms: float = wall_clock_ms()  # up to this time the wall clock is believed
+
+    def believe(self, time_ms: int) -> None:
+        """Take a time as reached: this node's own clock may have been far behind at its start."""
+        self._reached_ms = max(self._reached_ms, time_ms)
+
+    def rewind(self) -> None:
+        """The log's time was set back, so the later times that the wall clock has shown were wrong."""
+        self._reached_ms = min(self._reached_ms, self._wall_clock_ms())
+
+    def now_ms(self) -> int:
+        """Return milliseconds since the epoch; 0, at which nothing is old, if the voters are not heard."""
+        read_at = self._monotonic()
+        passed_ms = (read_at - self._read_at) * 1000
+        self._read_at = read_at
+        now_ms = min(self._wall_clock_ms(), self._reached_ms + passed_ms * (1 + CATCH_UP))
+        self._reached_ms = max(self._reached_ms, now_ms)
+        return int(min(now_ms, self._voters_ms() or 0))
+
+
+class Retention:
+    """One node's part in it.
+
+    - At most one drop is under way.
+    - Nothing at or above the agreed start is ever dropped.
+    """
+
+    def __init__(self, site: Site, leader: Leader, cluster_clock: ClusterClock) -> None:
+        host = site.host
+        self._log = site.log
+        self._machine = site.machine
+        self._worker = host.seal_worker
+        self._clock = host.clock
+        self._members = site.members
+        self._alarms = site.alarms
+        self._leader = leader
+        self.clock = RetentionClock(host.clock, cluster_clock.now_ms, cluster_clock.reached_ms)
+        self.time_ms = 0  # of the retention clock, at the last look
+        self._log_time_ms = 0  # at the last look
+        self._next_check = host.clock()
+        self._held_up_since: float | None = None
+        self._drop: Drop | None = None
+
+    @property
+    def busy(self) -> bool:
+        """Is a drop under way?"""
+        return self._drop is not None
+
+    def deadline(self) -> float:
+        """Return when to look again."""
+        return self._next_check
+
+    def tick(self, now: float) -> None:
+        """Drop the segments before the agreed start."""
+        self._next_check = now + CHECK_S
+        if self._machine.time_ms < self._log_time_ms:
+            self.clock.rewind()
+        self._log_time_ms = self._machine.time_ms
+        self.time_ms = self.clock.now_ms()
+        self._follow()
+
+    def may_start_at(self, base: int) -> bool:
+        """May this leader propose now that the log starts with segment `base`?"""
+        if self._log.archive.lacks_any or not self._is_archive_safe() or self._is_held_up(base):
+            return False
+        self._held_up_since = None
+        return True
+
+    def _is_archive_safe(self) -> bool:
+        """Are the entries that name archive files on the disks of a majority?
+
+        Under a weak sync policy a power cut could take them back, when the segments are gone that they
+        replace.
+        """
+        named = self._log.archive.differences.named_index
+        if not named:
+            return True
+        if self._log.durable_index < named:
+            return False
+        voters = self._members.current.voters
+        return self._leader.is_majority(lambda each: min(each.match, each.synced) >= named, voters)
+
+    def _is_held_up(self, base: int) -> bool:
+        """Is there a peer that would need a snapshot then, and may still catch up?"""
+        now = self._clock()
+        if not any(
+            each.state is not State.SNAPSHOT and each.heard_at > now - HEARD_S and each.match + 1 < base
+            for each in self._leader.progress.values()
+        ):
+            return False
+        if self._held_up_since is None:
+            self._held_up_since = now
+        return now < self._held_up_since + PATIENCE_S
+
+    def _follow(self) -> None:
+        """Begin to drop the segments before the agreed start."""
+        if self._drop is not None:
+            return
+        start = self._machine.log_start
+        bases = self._log.bases
+        number = bisect_right(bases, start) - 1
+        if number > 0 and self._log.archive.lacks_any:
+            return  # what is to go may be all that this node has of some records
+        if number > 0 and not self._log.has_state(bases[number]):
+            self._log.miss_state(bases[number])
+        elif number > 0:
+            try:
+                self._drop = self._log.begin_drop(bases[number])
+            except Damaged as error:  # of the new first segment's header
+                self._alarms.damage(error)
+                return
+            self._worker.submit(self._drop.record, self._recorded)
+
+    def _recorded(self, error: BaseException | None) -> None:
+        drop = self._drop
+        assert drop is not None
+        if isinstance(error, NoSpace):
+            logger.warning("retention: no room to note the new start yet: %s", error)
+            self._drop = None
+            return
+        if error is not None:
+            fail(error)
+        self._log.forget(drop)
+        logger.info("retention: segments %d to %d go", drop.bases[0], drop.bases[-1])
+        self._worker.submit(drop.remove, self._removed)
+
+    def _removed(self, error: BaseException | None) -> None:
+        if error is not None:
+            fail(error)
+        self._drop = None

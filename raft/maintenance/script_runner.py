@@ -1,0 +1,222 @@
+"""ScriptRunner: runs work that goes on between this node's disk and its peers, one step after the other.
+
+A script is a generator. It yields work for the worker's thread, or a request for a piece of a file, and gets
+the result. So it reads from top to bottom, though the node does other things between its steps.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from quorumlog.proto.checksum import Buffer
+from quorumlog.proto.peer_pb2 import FetchSegment, PeerMessage, SegmentChunk
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.context import Site
+from quorumlog.raft.maintenance.segment_server import CHUNK_BYTES, STEP_COST, SUFFIXES
+from quorumlog.storage.check import FileCheck
+from quorumlog.storage.copy import Copy
+from quorumlog.storage.errors import Damaged, NoSpace, OutOfLog, SyncFailed
+from quorumlog.storage.fences import SealedFile
+
+REPLY_S: Final = 5.0  # for one piece: the peer may have to verify 16 MiB for it
+# So many pieces are under way to a new node: 120 MB/s if a reply takes 100 ms. Heartbeats wait behind them,
+# so a voter asks for one at a time.
+PIECES_OF_LEARNERS: Final = 24
+FILE_BYTES_MAX: Final = 4 << 30  # no file of a segment is larger: a position is a u32
+
+_KINDS: Final = {suffix: kind for kind, suffix in SUFFIXES.items()}
+
+
+@dataclass(frozen=True, slots=True)
+class SegmentRequest:
+    """A request of a script. Its reply is a piece; or None, if the peer did not answer."""
+
+    peer_id: str
+    session: int
+    fetch: FetchSegment
+    size: int = 0  # of the whole file, known or guessed: further pieces may be asked for, too
+
+
+SegmentReply: TypeAlias = tuple[SegmentChunk, Buffer]
+Piece: TypeAlias = tuple[str, int | None, int, int, int]  # peer, session; base, kind and position
+# A script yields work for the worker (and gets its result) or a request (and gets its reply). It returns True
+# if it has done what it was for.
+Script: TypeAlias = Generator[Callable[[], Any] | SegmentRequest, Any, bool]
+
+
+def _piece(peer_id: str, session: int | None, message: FetchSegment | SegmentChunk) -> Piece:
+    return peer_id, session, message.base, message.file, message.position
+
+
+class ScriptRunner:
+    """Runs one script at a time. All calls, and the worker's callbacks, come on one thread."""
+
+    def __init__(self, site: Site, ended: Callable[[bool], None]) -> None:
+        """`ended` is called with the script's result; False also if it failed."""
+        self._log = site.log
+        self._network = site.host.network
+        self._sessions = site.peers.sessions
+        self._worker = site.host.seal_worker
+        self._clock = site.host.clock
+        self._alarms = site.alarms
+        self._engine = site.engine
+        self._ended = ended
+        self._script: Script | None = None
+        self._members = site.members
+        self._node_id = site.config.node_id
+        self._request: SegmentRequest | None = None  # that the script waits for
+        self._pieces: dict[Piece, SegmentReply | None] = {}  # that were asked for; None: not here yet
+        self._sizes: dict[int, int] = {}  # of the last file of each kind: a guess that saves a round trip
+        self._deadline = 0.0
+        self.is_running = False
+
+    def begin(self, script: Script) -> None:
+        """Run a script; none is running."""
+        assert not self.is_running, "two scripts at a time"
+        self._script, self.is_running = script, True
+        self._advance(None)
+
+    def stop(self) -> None:
+        """Follow up on nothing any more."""
+        self._script = self._request = None
+
+    def deadline(self) -> float:
+        """Return when to give up on a peer: at once if it is gone."""
+        request = self._request
+        if request is None:
+            return math.inf
+        return self._deadline if self._sessions.get(request.peer_id) == request.session else -math.inf
+
+    def tick(self, now: float) -> None:
+        """Give up on a peer that does not answer."""
+        if now >= self.deadline():
+            self._advance(None)
+
+    def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
+        """Take a reply; drop one that has no request."""
+        piece = _piece(peer_id, self._sessions.get(peer_id), chunk)
+        if piece in self._pieces:
+            self._pieces[piece] = chunk, attachment or b""
+            self._take_piece()
+
+    def _take_piece(self) -> None:
+        """Go on if the piece is here that the script waits for."""
+        request = self._request
+        if request is not None:
+            piece = _piece(request.peer_id, request.session, request.fetch)
+            if (reply := self._pieces[piece]) is not None:
+                del self._pieces[piece]
+                self._advance(reply)
+
+    def _advance(self, value: Any, error: BaseException | None = None) -> None:
+        script, self._request = self._script, None
+        if script is None:
+            return
+        try:
+            wanted = script.throw(error) if error is not None else script.send(value)
+        except StopIteration as end:
+            self._end(has_succeeded=end.value)
+        except OutOfLog:
+            self._end(has_succeeded=False)  # dropped, truncated or replaced meanwhile
+        except NoSpace as problem:
+            self._alarms.disk_full(problem)
+            self._end(has_succeeded=False)
+        except Damaged as damage:
+            self._log.report(damage)  # a file beside it, which has to be repaired first
+            self._end(has_succeeded=False)
+        except SyncFailed as problem:
+            fail(problem)
+        else:
+            self._follow(wanted)
+
+    def _follow(self, wanted: Callable[[], Any] | SegmentRequest) -> None:
+        if isinstance(wanted, SegmentRequest):
+            self._request = wanted
+            self._deadline = self._clock() + REPLY_S
+            self._ask_on(wanted)
+            self._take_piece()
+            return
+        results: list[Any] = []
+        self._worker.submit(lambda: results.append(wanted()), partial(self._worked, results))
+
+    def _ask_on(self, request: SegmentRequest) -> None:
+        """Ask for a piece and those behind it, if they are not on their way already."""
+        count = PIECES_OF_LEARNERS if self._members.is_learner(self._node_id) else 1
+        fetch = request.fetch
+        end = max(fetch.position + 1, min(request.size, fetch.position + count * CHUNK_BYTES))
+        for position in range(fetch.position, end, CHUNK_BYTES):
+            further = FetchSegment(base=fetch.base, file=fetch.file, position=position)
+            self._ask(request.peer_id, request.session, further)
+
+    def _ask(self, peer_id: str, session: int, fetch: FetchSegment) -> None:
+        piece = _piece(peer_id, session, fetch)
+        if piece not in self._pieces:
+            self._pieces[piece] = None
+            self._network.send(peer_id, PeerMessage(term=self._engine.term, fetch_segment=fetch))
+
+    def _worked(self, results: list[Any], error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, (Damaged, NoSpace, OutOfLog)):
+            fail(error)
+        self._advance(results[0] if results else None, error)
+
+    def _end(self, *, has_succeeded: bool) -> None:
+        self._script, self.is_running = None, False
+        self._pieces.clear()
+        self._ended(has_succeeded)
+
+    # Parts of scripts ------------------------------------------------------------------------
+
+    def fetch(
+        self,
+        peer_id: str,
+        copy: Copy,
+        fits: Callable[[SegmentChunk], bool] = lambda _: True,
+        following: SealedFile | None = None,
+    ) -> Script:
+        """Fill a copy with a peer's file. False: the peer lacks it, or does not answer, or it is another one.
+
+        `fits`: is the first piece of the right file? `following`: will be fetched next, most likely; its
+        first piece comes while this file is checked.
+        """
+        base, kind = copy.file.base, _KINDS[copy.file.suffix]
+        size = position = 0
+        unwritten: list[Buffer] = []
+        while position < size or not position:
+            session = self._sessions.get(peer_id)
+            if session is None:
+                return False
+            fetch = FetchSegment(base=base, file=kind, position=position)
+            reply: SegmentReply | None = yield SegmentRequest(
+                peer_id, session, fetch, size or self._sizes.get(kind, 0)
+            )
+            if reply is None:
+                return False
+            chunk, data = reply
+            size = self._sizes[kind] = size or chunk.size
+            if not 0 < len(data) <= min(CHUNK_BYTES, size - position) or chunk.size != size:
+                return False  # the peer lacks the file, or is no node of ours
+            if not position:
+                if not fits(chunk):
+                    return False
+                # Half of the reserve may be used: a small archive file can free many segments.
+                self._log.check_room(min(size, FILE_BYTES_MAX) - self._log.reserve_bytes // 2)
+            unwritten.append(data)
+            position += len(data)
+            if following is not None and position == size:
+                self._ask(peer_id, session, FetchSegment(base=following.base, file=_KINDS[following.suffix]))
+            # Pieces that are here go to the worker together: a hand-over costs as much as a write.
+            if position == size or self._pieces.get((peer_id, session, base, kind, position)) is None:
+                yield partial(copy.write, *unwritten)
+                unwritten.clear()
+        return size <= FILE_BYTES_MAX
+
+
+def checked(check: FileCheck) -> Script:
+    """Go through a check in small steps. Raises Damaged."""
+    while not check.is_done:
+        yield partial(check.step, STEP_COST)
+    return True

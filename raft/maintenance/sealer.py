@@ -1,0 +1,75 @@
+"""Sealer: writes the view and state files of finished segments, one after the other, away from the loop."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections import deque
+from functools import partial
+from typing import Final
+
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.context import Site
+from quorumlog.storage.errors import NoSpace
+from quorumlog.storage.sealable import Sealable
+
+logger = logging.getLogger(__name__)
+
+RETRY_S: Final = 1.0  # after the disk was full
+
+
+class Sealer:
+    """The queue of segments to seal; at most one is being written.
+
+    A full disk postpones a seal: until there is room its view stays in memory, and a restart replays from the
+    last state that is there.
+    """
+
+    def __init__(self, site: Site) -> None:
+        self.busy = False
+        self._log = site.log
+        self._machine = site.machine
+        self._worker = site.host.seal_worker
+        self._clock = site.host.clock
+        self._queue: deque[Sealable] = deque()
+        self._retry_at = 0.0
+
+    def add(self, sealable: Sealable) -> None:
+        self._queue.append(sealable)
+        if self.deadline() <= self._clock():
+            self._next()
+
+    def deadline(self) -> float:
+        """Return when to write the next one: at once, or a while after the disk was full."""
+        return self._retry_at if self._queue and not self.busy else math.inf
+
+    def tick(self, now: float) -> None:
+        """Write the next one."""
+        self._next()
+
+    def clear(self) -> None:
+        """Forget the queue: the log was replaced."""
+        assert not self.busy
+        self._queue.clear()
+
+    def _next(self) -> None:
+        if self.busy or not self._queue:
+            return
+        self.busy = True
+        sealable = self._queue[0]
+        self._worker.submit(
+            lambda: self._log.seal(sealable.base, sealable.view, sealable.state()),
+            partial(self._done, sealable),
+        )
+
+    def _done(self, sealable: Sealable, error: BaseException | None) -> None:
+        self.busy = False
+        if isinstance(error, NoSpace):
+            logger.warning("segment %d is not sealed yet: %s", sealable.base, error)
+            self._retry_at = self._clock() + RETRY_S
+            return
+        if error is not None:
+            fail(error)
+        self._queue.popleft()
+        self._machine.sealed(sealable.base)
+        self._next()

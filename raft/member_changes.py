@@ -1,0 +1,245 @@
+"""MemberChanges: a leader adds, promotes and removes members, one node at a time.
+
+    add      the node becomes a learner: it gets every entry and counts for nothing
+    promote  the leader's own doing, when the learner keeps up: from then on the node counts
+    remove   the node counts no longer; a leader hands over first
+    move     the node has another peer address; no majority changes
+    bind     the leader's own doing: it writes down the directories behind the names of a new cluster
+
+The leader refuses a change while another one, or its own first entry, is not committed, and if the voters
+that answer would be no majority afterwards.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from quorumlog.proto.entry_pb2 import Member
+from quorumlog.raft.base.errors import Dropped, MembershipRefused
+from quorumlog.raft.base.proposal import Committed
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+from quorumlog.raft.log import Draft
+from quorumlog.raft.membership import MEMBERS_MAX, Configuration, encode, with_directory
+from quorumlog.raft.proposals import Outcome, PendingProposal, Proposer
+from quorumlog.raft.transfer import Transfer
+from quorumlog.storage import format as layout
+
+logger = logging.getLogger(__name__)
+
+
+class MemberChanges:
+    """The leader's part in membership."""
+
+    def __init__(
+        self,
+        site: Site,
+        leader: Leader,
+        transfer: Transfer,
+        proposer: Proposer,
+        appended: Callable[[], None],
+    ) -> None:
+        """`appended`: a new configuration holds from now on."""
+        self._node_id = site.config.node_id
+        self._engine = site.engine
+        self._journal = site.journal
+        self._alarms = site.alarms
+        self._durability = site.durability
+        self._identities = site.peers.identities  # of this node and of all peers with a session
+        self._answers_within_s = site.config.election_timeout_s_max  # a peer that answered so lately is there
+        self._clock = site.host.clock
+        self._wake = site.wake
+        self._leader = leader
+        self._transfer = transfer
+        self._proposer = proposer
+        self._appended = appended
+        self._is_own = False  # did the leader make the newest change by itself?
+
+    @property
+    def _current(self) -> Configuration:
+        return self._journal.members.current
+
+    @property
+    def is_pending(self) -> bool:
+        """Is the newest change not committed yet?"""
+        return self._current.index > self._engine.commit_index
+
+    @property
+    def is_settling(self) -> bool:
+        """Is a change that this leader made by itself on its way?"""
+        return self._engine.leads and self.is_pending and self._is_own
+
+    @property
+    def is_listening(self) -> bool:
+        """Does a new leader not know yet which peers answer it? It would refuse a removal for want of a
+        reply.
+        """
+        return self._engine.leads and self._leader.awaits_first_word(
+            self._current.voters, self._answers_within_s
+        )
+
+    def add(
+        self, node_id: str, peer_address: str, timeout_s: float, resolve: Callable[[Outcome], None]
+    ) -> None:
+        """Add a learner; it becomes a voter by itself. Raises NotLeader, MembershipRefused."""
+        pending = self._begin(timeout_s, resolve)
+        self._check_free()
+        known = self._current.members.get(node_id)
+        if known is not None and known.peer_address != peer_address:
+            advice = f"if it has moved, run `quorumlog cluster set-address {node_id} {peer_address}`"
+            problem = f"{node_id} is a member at {known.peer_address}"
+            raise MembershipRefused(f"{problem}: {advice}; to replace it, remove it first")
+        self._check_address_free(node_id, peer_address)
+        if known is not None:
+            pending.resolve(Committed(self._current.index, self._engine.term, None, self._durability.policy))
+            return
+        if len(self._current.members) >= MEMBERS_MAX:
+            raise MembershipRefused(f"there are {MEMBERS_MAX} members already")
+        logger.info("adding %s at %s as a learner", node_id, peer_address)
+        number = self._current.next_number
+        member = Member(node_id=node_id, peer_address=peer_address, learner=True, number=number)
+        self._append(self._current.with_member(member), pending)
+
+    def remove(self, node_id: str, timeout_s: float, resolve: Callable[[Outcome], None]) -> None:
+        """Remove a member that does not lead. Raises NotLeader, MembershipRefused."""
+        pending = self._begin(timeout_s, resolve)
+        self._check_free()
+        if node_id not in self._current.members:
+            raise MembershipRefused(f"{node_id} is no member")
+        if node_id == self._node_id:
+            raise MembershipRefused(f"{node_id} leads: it has to hand over before it is removed")
+        voters = self._current.voters - {node_id}
+        alive = {name for name in voters if self._answers(name)}
+        if 2 * len(alive) <= len(voters):
+            raise MembershipRefused(
+                f"without {node_id} only {len(alive)} of {len(voters)} voters would answer: no majority"
+            )
+        logger.info("removing %s", node_id)
+        self._append(self._current.without(node_id), pending)
+
+    def move(
+        self, node_id: str, peer_address: str, timeout_s: float, resolve: Callable[[Outcome], None]
+    ) -> None:
+        """Change a member's peer address. Raises NotLeader, MembershipRefused."""
+        pending = self._begin(timeout_s, resolve)
+        self._check_free()
+        if node_id not in self._current.members:
+            raise MembershipRefused(f"{node_id} is no member")
+        self._check_address_free(node_id, peer_address)
+        member = Member()
+        member.CopyFrom(self._current.members[node_id])
+        logger.info("%s moves from %s to %s", node_id, member.peer_address, peer_address)
+        member.peer_address = peer_address
+        self._append(self._current.with_member(member), pending)
+
+    def check_stop(self, node_id: str) -> tuple[bool, str]:
+        """Would the cluster go on without this node, and why (not)? Raises NotLeader."""
+        if not self._engine.has_taken_over:
+            raise self._transfer.not_leader()
+        voters = self._current.voters
+        if node_id not in self._current.members:
+            return True, f"{node_id} is no member"
+        if node_id not in voters:
+            return True, f"{node_id} is a learner: it is not counted"
+        rest = [name for name in voters - {node_id} if self._keeps_up(name)]
+        needed = len(voters) // 2 + 1
+        if len(rest) < needed:
+            return False, f"{needed} of {len(voters)} voters are needed, {len(rest)} others keep up"
+        if node_id == self._node_id:
+            return True, f"{node_id} leads: hand over first, or writes pause until another is elected"
+        return True, f"{len(rest)} of {len(voters)} voters keep up without {node_id}"
+
+    def advance(self) -> None:
+        """Bind names to directories, and promote a learner that keeps up, if no change is under way."""
+        if self.is_pending:
+            return
+        bound = {
+            name: with_directory(member, self._identities[name].directory_id)
+            for name, member in self._current.members.items()
+            if name in self._identities and not member.learner and self._lacks_binding(name, member)
+        }
+        if bound:
+            logger.info("binding %s to their data directories", ", ".join(bound))
+            self._append({**self._current.members, **bound})
+            return
+        for name, member in self._current.members.items():
+            if member.learner and name in self._identities and self._is_ready(name):
+                logger.info("%s has caught up: it is a full member now", name)
+                voter = with_directory(member, self._identities[name].directory_id)
+                self._append(self._current.with_member(voter))
+                return
+
+    def _lacks_binding(self, name: str, member: Member) -> bool:
+        """Is no directory written down; or, after a copy became a log of its own, another one than this?
+
+        No other node knows a node that is alone by the old directory.
+        """
+        is_alone = set(self._current.members) == {self._node_id}
+        return not member.directory_id or (
+            is_alone and member.directory_id != self._identities[name].directory_id
+        )
+
+    def _is_ready(self, learner: str) -> bool:
+        """Does it keep up, have all segments, and know that it is a learner, so that it votes?"""
+        if self._leader.progress[learner].lacks_files:
+            return False
+        return self._leader.is_level(learner) and self._leader.holds(learner, self._current.index)
+
+    def _answers(self, node_id: str) -> bool:
+        return node_id == self._node_id or self._leader.answers(node_id, self._answers_within_s)
+
+    def _keeps_up(self, node_id: str) -> bool:
+        if node_id == self._node_id:
+            return True
+        is_level = self._answers(node_id) and self._leader.is_level(node_id)
+        return is_level and not self._leader.progress[node_id].lacks_files
+
+    def _begin(self, timeout_s: float, resolve: Callable[[Outcome], None]) -> PendingProposal:
+        if not self._engine.leads:
+            raise self._transfer.not_leader()
+        if not self._engine.has_taken_over:
+            raise MembershipRefused("this leader has not committed its first entry yet: try again")
+        if self._transfer.is_under_way:
+            raise MembershipRefused("leadership is being handed over")
+        self._wake()
+        return self._proposer.proposals.watch(self._clock() + timeout_s, resolve)
+
+    def _check_free(self) -> None:
+        if self.is_pending:
+            raise MembershipRefused(f"the change in entry {self._current.index} is not committed yet")
+
+    def _check_address_free(self, node_id: str, peer_address: str) -> None:
+        for name, member in self._current.members.items():
+            if member.peer_address == peer_address and name != node_id:
+                raise MembershipRefused(f"{peer_address} is the address of {name}")
+
+    def _append(self, members: Mapping[str, Member], pending: PendingProposal | None = None) -> None:
+        changed = sum(members.get(name) is None for name in self._current.voters) + sum(
+            name not in self._current.voters for name, member in members.items() if not member.learner
+        )
+        assert changed <= 1, "more than one voter would change at once"
+        payload = encode(members.values(), self._current.next_number)
+        rolls = self._journal.next_rolls(len(payload))
+        index, term = self._journal.last_index + 1, self._engine.term
+        landed = partial(self._landed, pending, index, term)
+        has_room = self._alarms.ensure_space(len(payload), 1, rolls=rolls)
+        if not (
+            has_room and self._engine.append(Draft(layout.KIND_MEMBERSHIP, (payload,), len(payload)), landed)
+        ):
+            if pending is not None:
+                pending.resolve(self._alarms.refusal())
+            return
+        self._is_own = pending is None
+        if pending is not None:
+            pending.proposed = True
+        self._appended()
+
+    def _landed(self, pending: PendingProposal | None, index: int, term: int, results: object) -> None:
+        if pending is None:
+            return
+        if results is not None:
+            pending.resolve(Committed(index, term, None, self._durability.policy))
+        else:
+            pending.resolve(Dropped(f"another leader's entry took index {index}"))

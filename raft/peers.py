@@ -1,0 +1,119 @@
+"""Peers: the other nodes as this one knows them: their sessions, and the directories behind their names."""
+
+from __future__ import annotations
+
+from quorumlog.raft.base.peer_identity import PeerIdentity
+from quorumlog.raft.engine import Engine
+from quorumlog.raft.hard_state import HardState
+from quorumlog.raft.membership import Members
+
+
+class Peers:
+    """Sessions, and whose votes and copies count.
+
+    - There is at most one session per peer; messages of an older one do not count.
+    - `identities`: of this node and of all peers with a session.
+    """
+
+    def __init__(
+        self,
+        node_id: str,
+        directory_id: bytes,
+        members: Members,
+        hard_state: HardState,
+        feature_level: int,
+    ) -> None:
+        """`feature_level`: the highest that this node knows."""
+        self.sessions: dict[str, int] = {}
+        identity = PeerIdentity(directory_id, hard_state.term, feature_level=feature_level)
+        self.identities = {node_id: identity}
+        self._node_id = node_id
+        self._members = members
+        self._hard_state = hard_state
+        self._untouched = {node_id}  # nodes that no election has reached yet: a new cluster's
+
+    @property
+    def common_feature_level(self) -> int:
+        """The highest feature level that this node and all peers with a session know."""
+        return min(identity.feature_level for identity in self.identities.values())
+
+    def feature_level(self, peer_id: str) -> int:
+        """Return the highest feature level that a peer knows; 0: it has no session."""
+        identity = self.identities.get(peer_id)
+        return identity.feature_level if identity is not None else 0
+
+    def connected(self, peer_id: str, session: int, identity: PeerIdentity) -> None:
+        """A new session took the place of any older one."""
+        self.sessions[peer_id] = session
+        self.identities[peer_id] = identity
+        if identity.term == 0:
+            self._untouched.add(peer_id)
+
+    def disconnected(self, peer_id: str, session: int) -> bool:
+        """A session has ended. False: another took its place before."""
+        if self.sessions.get(peer_id) != session:
+            return False
+        del self.sessions[peer_id]
+        del self.identities[peer_id]
+        return True
+
+    def why_refuse(
+        self, peer_id: str, identity: PeerIdentity, commit_index: int, *, leads: bool
+    ) -> str | None:
+        """Why there can be no session with that peer; None: there can.
+
+        A node that does not vote yet lets in any node of its cluster: its own list may be older than the log.
+        """
+        if not self._hard_state.voter and peer_id not in self._members.current.members:
+            return None
+        return self._members.why_not(peer_id, identity, commit_index, leads=leads)
+
+    def count(self, peer_id: str, votes: bool, commit_index: int) -> bool:
+        """Do this peer's copies count, by the directory of its session? `votes`: does that directory vote?"""
+        if not self.may_elect(peer_id):
+            return False
+        return votes or self._members.binds(peer_id, self.identities[peer_id].directory_id, commit_index)
+
+    def may_elect(self, peer_id: str) -> bool:
+        """Does a vote count that this peer gives, by the directory that its session comes from?
+
+        Only the peer itself knows whether that directory votes at all.
+        """
+        identity, member = self.identities.get(peer_id), self._members.current.members.get(peer_id)
+        if identity is None or member is None or member.learner:
+            return False
+        return not member.directory_id or member.directory_id == identity.directory_id
+
+    def why_not_voting(self, engine: Engine, log_is_empty: bool) -> str | None:
+        """Return why this node's votes and copies do not count, for people; None: they do."""
+        me, members = self._node_id, self._members.current.members
+        if me not in members:
+            return f"{me} is not a member of the cluster: it has to be added"
+        if members[me].learner:
+            return f"{me} is a learner: it becomes a full member when it has caught up"
+        if self._hard_state.voter:
+            return None
+        if engine.term == 0 and log_is_empty:
+            unseen = ", ".join(sorted(set(members) - self._untouched))
+            return (
+                f"the data directory is empty: it votes when {unseen} turn out to be empty too, which founds "
+                f"a cluster; in a cluster that has begun, remove {me} and add it again"
+            )
+        return "the data directory is new here: it votes when the leader has written it into the log"
+
+    def make_voter(self, engine: Engine, log_is_empty: bool) -> bool:
+        """Make this directory a voter if it is time (see membership.py). True: it was. Raises NoSpace."""
+        if self._hard_state.voter:
+            return False
+        members, me = self._members, self._node_id
+        founds = (
+            engine.term == 0
+            and log_is_empty
+            and members.is_voter(me)
+            and self._untouched >= set(members.current.members)
+        )
+        bound = members.binds(me, self.identities[me].directory_id, engine.commit_index)
+        if not (founds or bound or members.is_learner(me)):
+            return False
+        self._hard_state.become_voter()
+        return True

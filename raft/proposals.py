@@ -1,0 +1,360 @@
+"""ProposalSet: commands that wait to become entries, and entries that wait for their commit. No I/O.
+
+Group commit: the commands that come during one round go out together as the next entry. If nothing is under
+way a command goes at once. If much waits (HASTE_BYTES) it does not wait for the round either, up to
+IN_FLIGHT_BYTES_MAX: small commands share entries, large ones are pipelined.
+
+Every command has exactly one outcome: Committed, NotProposed (surely not applied) or OutcomeUnknown.
+
+Proposer: takes commands, and makes entries of them while this node leads.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from quorumlog.proto.entry import entry_parts
+from quorumlog.proto.invariants import checked
+from quorumlog.raft.base.alarms import Alarms
+from quorumlog.raft.base.errors import Busy, Dropped, OutcomeUnknown, RaftError, Stopping, Unsupported
+from quorumlog.raft.base.fair_queue import FairQueue
+from quorumlog.raft.base.proposal import Committed, Proposal
+from quorumlog.raft.base.stages import UNTIMED, EntryTimes
+from quorumlog.raft.cluster_clock import ClusterClock
+from quorumlog.raft.context import Site
+from quorumlog.raft.log import Draft
+from quorumlog.raft.transfer import Transfer
+from quorumlog.storage import format as layout
+from quorumlog.storage.frame import Frame
+
+GROUP_BYTES_MAX: Final = 256 << 10  # enough that another command would not make the entry cheaper
+HASTE_BYTES: Final = 64 << 10  # a producer's full batch, and less, is an entry worth a round of its own
+ENTRY_BYTES_MAX: Final = 16 << 20  # bound of an entry; a single command is at most half of it
+IN_FLIGHT_BYTES_MAX: Final = 16 << 20  # proposed and not committed
+QUEUE_BYTES_MAX: Final = 64 << 20  # waiting; beyond it callers get Busy
+OWN_BYTES: Final = 4 << 20  # of these, for the cluster's own commands alone
+TURN_BYTES: Final = 64 << 10  # of an owner, before the next one has its turn
+QUEUE_COUNT_MAX: Final = 100_000
+GROUP_COUNT_MAX: Final = 4_096  # commands in one entry: bounds the work of applying it
+
+CHECKED_MAX: Final = 100  # under tests: each call counts the bytes of a queue that is not longer
+
+Outcome = Committed | RaftError
+
+
+_RELEASED: Final = Proposal(b"")
+
+
+@dataclass(slots=True, eq=False)
+class PendingProposal:
+    """One command on its way. `resolve` is called once; afterwards `done` is True."""
+
+    proposal: Proposal
+    deadline: float
+    resolve_with: Callable[[Outcome], None]
+    size: int
+    proposed: bool = False  # others may have it: from now on a timeout means 'unknown'
+    done: bool = field(default=False)
+    queued_at: float = 0.0
+
+    def resolve(self, outcome: Outcome) -> None:
+        if not self.done:
+            self.done = True
+            self.proposal = _RELEASED  # its bytes are not kept until the deadline that stands in a heap
+            self.resolve_with(outcome)
+
+
+@checked
+class ProposalSet:
+    """The commands of one node.
+
+    - queued: bounded in bytes and count; none of them has left this node. Owners take turns, and one that
+      waits may have as much here as is still free: so there is always room for the next.
+    - in flight: entries that this node appended as a leader, by raft index and term: an index can come again.
+    """
+
+    def __init__(self) -> None:
+        self._queue = FairQueue[PendingProposal](TURN_BYTES)
+        self._in_flight: dict[tuple[int, int], tuple[Sequence[PendingProposal], int, int]] = {}
+        self._in_flight_bytes = 0
+        self._deadlines: list[tuple[float, int, PendingProposal]] = []
+        self._order = itertools.count()
+
+    def _check(self) -> None:
+        assert len(self._queue) <= QUEUE_COUNT_MAX, f"{len(self._queue)} commands are queued"
+        assert 0 <= self._queue.size <= QUEUE_BYTES_MAX, f"{self._queue.size} bytes are queued"
+        if len(self._queue) <= CHECKED_MAX:
+            assert self._queue.size == sum(each.size for each in self._queue), "queued bytes are miscounted"
+            assert not any(each.proposed for each in self._queue), "a queued command has left this node"
+        if len(self._in_flight) <= CHECKED_MAX:
+            sizes = sum(size for _, size, _ in self._in_flight.values())
+            assert self._in_flight_bytes == sizes, "bytes in flight are miscounted"
+
+    @property
+    def queued_count(self) -> int:
+        return self._queue.count
+
+    @property
+    def in_flight_count(self) -> int:
+        return len(self._in_flight)
+
+    @property
+    def is_empty(self) -> bool:
+        """Is nothing queued or in flight?"""
+        return not (self._in_flight or self._queue.count)
+
+    def offer(
+        self, proposal: Proposal, deadline: float, resolve: Callable[[Outcome], None]
+    ) -> PendingProposal:
+        """Queue a command. Raises Busy when too much waits."""
+        size, owner = proposal.size, proposal.owner
+        if not self.has_room(owner, size):
+            yours = f", {self._queue.held_by(owner)} of them yours" if owner else ""
+            raise Busy(f"{len(self._queue)} commands of {self._queue.size} bytes are waiting here{yours}")
+        pending = PendingProposal(proposal, deadline, resolve, size)
+        self._queue.append(owner, pending)
+        heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
+        return pending
+
+    def has_room(self, owner: str, size: int) -> bool:
+        """Can an owner put in a command of this size now?"""
+        queue = self._queue
+        if queue.count >= QUEUE_COUNT_MAX:
+            return False
+        free = QUEUE_BYTES_MAX - queue.size - size
+        if not owner:
+            return free >= 0
+        held = queue.held_by(owner)
+        return free >= OWN_BYTES and (not held or held + size <= free)
+
+    def watch(self, deadline: float, resolve: Callable[[Outcome], None]) -> PendingProposal:
+        """Give a deadline to a command that bypasses the queue."""
+        pending = PendingProposal(_RELEASED, deadline, resolve, 0)
+        heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
+        return pending
+
+    def next_group(self) -> list[PendingProposal]:
+        """Take the commands that should become one entry now; none: nothing waits, or waiting is better."""
+        if not self._queue.count or self._in_flight_bytes >= IN_FLIGHT_BYTES_MAX:
+            return []
+        if self._in_flight and self._queue.size < HASTE_BYTES:
+            return []
+        group: list[PendingProposal] = []
+        size = 0
+        while self._queue and size < GROUP_BYTES_MAX and len(group) < GROUP_COUNT_MAX:
+            first = self._queue.first
+            if group and (first.proposal.solo or size + first.size > ENTRY_BYTES_MAX // 2):
+                break
+            self._queue.pop()
+            if first.done:
+                continue
+            group.append(first)
+            size += first.size
+            if first.proposal.solo:
+                break
+        return group
+
+    def proposed(self, index: int, term: int, group: Sequence[PendingProposal], sync_policy: int) -> None:
+        """The group is entry `index` of `term` now, appended under `sync_policy`."""
+        size = 0
+        for pending in group:
+            pending.proposed = True
+            size += pending.size
+        self._in_flight[index, term] = (group, size, sync_policy)
+        self._in_flight_bytes += size
+
+    def committed(
+        self, index: int, term: int, results: Sequence[object], sync_policy: int, times: EntryTimes = UNTIMED
+    ) -> None:
+        """Entry `index` was applied: each command has its result."""
+        group, proposed_under = self._landed(index, term)
+        weaker = max(proposed_under, sync_policy)  # the setting may have changed on the way
+        assert len(results) == len(group), f"entry {index}: {len(group)} commands, {len(results)} results"
+        for pending, result in zip(group, results, strict=True):
+            pending.resolve(Committed(index, term, result, weaker, times))
+
+    def dropped(self, index: int, term: int) -> None:
+        """Another leader's entry took the place of ours: it will surely never be applied."""
+        for pending in self._landed(index, term)[0]:
+            pending.resolve(Dropped(f"another leader's entry took index {index}"))
+
+    def refuse_queued(self, error: RaftError) -> None:
+        """Resolve all queued commands with that error: none can be proposed."""
+        queue, self._queue = self._queue, FairQueue[PendingProposal](TURN_BYTES)
+        for pending in queue:
+            pending.resolve(error)
+
+    def hasten(self, deadline: float) -> None:
+        """Leadership is lost: entries in flight may still land; callers wait until `deadline` at most."""
+        for group, _, _ in self._in_flight.values():
+            for pending in group:
+                if not pending.done and pending.deadline > deadline:
+                    heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
+
+    def forget_beyond(self, index: int) -> None:
+        """A new leadership begins with a log that ends at `index`: entries in flight beyond are not in it.
+
+        Another node may still hold them, so their outcome is unknown, and the engine will never call back.
+        """
+        for key in [key for key in self._in_flight if key[0] > index]:
+            for pending in self._landed(*key)[0]:
+                pending.resolve(
+                    OutcomeUnknown("another leader took it from this log; it may still be applied")
+                )
+
+    def forget_up_to(self, index: int) -> None:
+        """This log starts over behind `index`: the outcome of entries before is not known here."""
+        for key in [key for key in self._in_flight if key[0] <= index]:
+            for pending in self._landed(*key)[0]:
+                pending.resolve(OutcomeUnknown("this node's log was replaced; it may have been applied"))
+
+    def deadline(self) -> float:
+        """Return when the time of a command is up."""
+        while self._deadlines and self._deadlines[0][2].done:
+            heapq.heappop(self._deadlines)
+        return self._deadlines[0][0] if self._deadlines else math.inf
+
+    def tick(self, now: float) -> None:
+        """Resolve the commands that have waited too long, honestly."""
+        while self._deadlines and (self._deadlines[0][0] <= now or self._deadlines[0][2].done):
+            pending = heapq.heappop(self._deadlines)[2]
+            if pending.done:
+                continue
+            if pending.proposed:
+                pending.resolve(
+                    OutcomeUnknown("no majority confirmed it within its time; it may still be applied")
+                )
+            else:
+                pending.resolve(Busy("it was not proposed within its time"))
+
+    def _landed(self, index: int, term: int) -> tuple[Sequence[PendingProposal], int]:
+        group, size, sync_policy = self._in_flight.pop((index, term), ((), 0, 0))
+        self._in_flight_bytes -= size
+        return group, sync_policy
+
+
+class Proposer:
+    """See the module. `proposals`: the commands on their way."""
+
+    def __init__(self, site: Site, transfer: Transfer, cluster_clock: ClusterClock) -> None:
+        self.proposals = ProposalSet()
+        self.is_stopping = False  # new commands are refused; those under way go on
+        self._engine = site.engine
+        self._journal = site.journal
+        self._machine = site.machine
+        self._peers = site.peers
+        self._alarms = site.alarms
+        self._stages = site.stages
+        self._durability = site.durability
+        self._clock = site.host.clock
+        self._cluster_clock = cluster_clock
+        self._wake = site.host.wake
+        self._transfer = transfer
+
+    def propose(
+        self, proposal: Proposal, timeout_s: float, resolve: Callable[[Outcome], None]
+    ) -> PendingProposal:
+        """Queue a command; `resolve` is called once, with its outcome. Raises NotProposed."""
+        if self.is_stopping:
+            raise Stopping("this node is stopping")
+        if not self._engine.leads:
+            raise self._transfer.not_leader()
+        now = self._clock()
+        pending = self.proposals.offer(proposal, now + timeout_s, resolve)
+        pending.queued_at = now
+        self._wake()
+        return pending
+
+    def propose_waiting(self) -> None:
+        """Append the proposals that should become entries now."""
+        proposals = self.proposals
+        if not proposals.queued_count:
+            return
+        if self._transfer.is_under_way:
+            return  # the target has to reach the end of this log
+        if not self._engine.has_taken_over and not (
+            self._machine.feature_level and self._cluster_clock.has_agreed
+        ):
+            return  # an earlier leader's entry may still decide the feature level; replies bring the time
+        while proposals.queued_count and self._engine.leads and (group := proposals.next_group()):
+            level = self._machine.feature_level or self._peers.common_feature_level
+            if not (group := _refuse_above(level, group)):
+                continue
+            draft = self._draft_of(group, level)
+            if not self._has_room(draft, self._alarms.ensure_space):
+                group = _refuse_for_space(group, self._alarms, keeps_urgent=True)
+                draft = self._draft_of(group, level)
+                if not group or not self._has_room(draft, self._alarms.ensure_urgent_space):
+                    _refuse_for_space(group, self._alarms, keeps_urgent=False)
+                    continue  # nothing else would wake for those behind it
+            self.append(draft, group)
+
+    def draft(self, fragments: Sequence[bytes], bodies: Sequence[bytes], level: int) -> Draft:
+        """Return the entry of these commands, with the cluster's time."""
+        parts = entry_parts(self._cluster_clock.entry_ms(), level, fragments, bodies)
+        return Draft(layout.KIND_COMMANDS, parts, sum(map(len, parts)))
+
+    def append(self, draft: Draft, group: Sequence[PendingProposal]) -> Frame | None:
+        """Append the entry of a group of proposals. None: the disk is full, and they were refused."""
+        index, term, now = self._journal.last_index + 1, self._engine.term, self._clock()
+        frame = self._engine.append(draft, partial(self._landed, index, term, now))
+        if frame is None:
+            _refuse_for_space(group, self._alarms, keeps_urgent=False)
+        else:
+            self._stages.appended(index, group[0].queued_at, now)
+            self.proposals.proposed(index, term, group, self._durability.policy)
+        return frame
+
+    def _has_room(self, draft: Draft, ensure: Callable[..., bool]) -> bool:
+        return ensure(draft.size, 1, rolls=draft.rolls or self._journal.next_rolls(draft.size))
+
+    def _draft_of(self, group: Sequence[PendingProposal], level: int) -> Draft:
+        proposals = [pending.proposal for pending in group]
+        bodies = [body for proposal in proposals for body in proposal.bodies]
+        draft = self.draft([proposal.fragment for proposal in proposals], bodies, level)
+        draft.rolls = any(proposal.rolls for proposal in proposals)
+        return draft
+
+    def _landed(self, index: int, term: int, began: float, results: Sequence[object] | None) -> None:
+        """The engine's callback for an entry that this node proposed."""
+        times = self._stages.applied(index)
+        if results is None:
+            self.proposals.dropped(index, term)
+            return
+        self.proposals.committed(index, term, results, self._durability.policy, times)
+        self._stages.count(times, began)
+
+
+def _refuse_for_space(
+    group: Sequence[PendingProposal], alarms: Alarms, *, keeps_urgent: bool
+) -> list[PendingProposal]:
+    """Refuse proposals because the log has no room; return the others."""
+    kept = []
+    for pending in group:
+        if keeps_urgent and pending.proposal.is_urgent:
+            kept.append(pending)
+        else:
+            pending.resolve(alarms.refusal())
+    return kept
+
+
+def _refuse_above(level: int, group: Sequence[PendingProposal]) -> list[PendingProposal]:
+    """Refuse proposals that would stop an older node; return the others.
+
+    Callers check this, too, but they cannot know the level before the log's first command is applied.
+    """
+    supported = []
+    for pending in group:
+        needed = pending.proposal.feature_level
+        if needed <= level:
+            supported.append(pending)
+        else:
+            problem = f"the cluster is at feature level {level}, and this needs {needed}"
+            pending.resolve(Unsupported(f"{problem}: upgrade every node first"))
+    return supported

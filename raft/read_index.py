@@ -1,0 +1,189 @@
+"""Reads: linearizable reads, by an index that covers everything acknowledged before the question.
+
+A leader notes its commit index, then asks every voter to echo a round of messages that it sends afterwards.
+When a majority has, in its term, no other node can have acknowledged anything before the round began. Reads
+that come while a round is under way share the next one. A follower asks its leader, for many reads at once.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from quorumlog.proto.peer_pb2 import PeerMessage, ReadIndex, ReadIndexReply
+from quorumlog.raft.base.errors import Busy, NotConfirmed, RaftError
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+
+WAITING_MAX: Final = 100_000
+
+ReadOutcome = int | RaftError
+
+
+@dataclass(slots=True, eq=False)
+class Read:
+    """One request on its way; `resolve` is called once."""
+
+    deadline: float
+    resolve_with: Callable[[ReadOutcome], None]
+    done: bool = False
+
+    def resolve(self, outcome: ReadOutcome) -> None:
+        if not self.done:
+            self.done = True
+            self.resolve_with(outcome)
+
+
+@dataclass(slots=True)
+class Round:
+    """Messages from `number` on, sent since it began, answer for its reads."""
+
+    number: int
+    index: int  # the commit index when it began
+    term: int
+    reads: list[Read]
+
+
+@dataclass(slots=True)
+class LeaderRequest:
+    """A request to the leader, for many reads."""
+
+    number: int
+    leader_id: str
+    reads: list[Read]
+
+
+class Reads:
+    """The reads of one node. At most one round, or one request to the leader, is under way."""
+
+    def __init__(self, site: Site, leader: Leader) -> None:
+        self._engine = site.engine
+        self._members = site.members
+        self._network = site.host.network
+        self._sessions = site.peers.sessions
+        self._clock = site.host.clock
+        self._wake = site.wake
+        self._peers_wait_s = 2 * site.config.election_timeout_s_max
+        self._leader = leader
+        self._waiting: list[Read] = []
+        self._round: Round | None = None
+        self._request: LeaderRequest | None = None
+        self._numbers = itertools.count(1)
+        self._deadlines: list[tuple[float, int, Read]] = []
+        self._order = itertools.count()
+
+    def ask(self, timeout_s: float, resolve: Callable[[ReadOutcome], None]) -> None:
+        """Ask for an index that covers all that was acknowledged until now; `resolve` is called once.
+
+        The outcome is an index to be applied before reading, or NotConfirmed. Raises Busy if too many reads
+        wait.
+        """
+        if len(self._waiting) >= WAITING_MAX:
+            raise Busy(f"{len(self._waiting)} linearizable reads are waiting here")
+        deadline = self._clock() + timeout_s
+        read = Read(deadline, resolve)
+        self._waiting.append(read)
+        heapq.heappush(self._deadlines, (deadline, next(self._order), read))
+        self._wake()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Does any read wait for an answer of other nodes?"""
+        return bool(self._waiting) or self._round is not None
+
+    def advance(self, now: float) -> bool:
+        """Finish and begin rounds and requests. True: peers must answer the next messages."""
+        self.tick(now)
+        if not self._engine.leads:
+            self._ask_leader()
+            return False
+        self._finish_round()
+        if self._round is not None or not self._waiting or not self._may_confirm:
+            return False
+        number = self._leader.next_round
+        self._round = Round(number, self._engine.commit_index, self._engine.term, self._take())
+        self._finish_round()  # alone, a node is its own majority
+        return self._round is not None
+
+    @property
+    def _may_confirm(self) -> bool:
+        """A new leader does not know yet which entries were acknowledged before it."""
+        return self._engine.has_taken_over
+
+    def leadership_changed(self) -> None:
+        """The round or request under way proves nothing any more: its reads begin again."""
+        for under_way in (self._round, self._request):
+            if under_way is not None:
+                self._waiting = under_way.reads + self._waiting
+        self._round = self._request = None
+
+    def on_request(self, peer_id: str, request: int) -> None:
+        """A follower asks, for reads of its own."""
+        term, session = self._engine.term, self._sessions.get(peer_id)
+
+        def answer(outcome: ReadOutcome) -> None:
+            index = 0 if isinstance(outcome, RaftError) else outcome
+            # By another session it could pass for the answer to a later request of a restarted peer.
+            if (self._engine.term, self._sessions.get(peer_id)) == (term, session):
+                reply = ReadIndexReply(request=request, index=index)
+                self._network.send(peer_id, PeerMessage(term=term, read_index_reply=reply))
+
+        if not self._engine.leads:
+            answer(NotConfirmed("this node does not lead"))
+            return
+        try:
+            self.ask(self._peers_wait_s, answer)
+        except Busy as error:
+            answer(error)
+
+    def on_reply(self, leader_id: str, reply: ReadIndexReply) -> None:
+        """Take the leader's reply to this node's request."""
+        request = self._request
+        if request is None or (request.number, request.leader_id) != (reply.request, leader_id):
+            return
+        self._request = None
+        for read in request.reads:
+            read.resolve(reply.index or NotConfirmed(f"{leader_id} could not confirm that it leads"))
+
+    def deadline(self) -> float:
+        """Return when the time of a read is up."""
+        while self._deadlines and self._deadlines[0][2].done:
+            heapq.heappop(self._deadlines)
+        return self._deadlines[0][0] if self._deadlines else math.inf
+
+    def tick(self, now: float) -> None:
+        """Resolve the reads that have waited too long."""
+        while self._deadlines and (self._deadlines[0][0] <= now or self._deadlines[0][2].done):
+            read = heapq.heappop(self._deadlines)[2]
+            read.resolve(NotConfirmed("no majority confirmed the leader in time"))
+        if self._waiting:
+            self._waiting = [read for read in self._waiting if not read.done]
+
+    def _ask_leader(self) -> None:
+        leader_id = self._engine.leader_id
+        if leader_id is None or leader_id not in self._sessions:
+            return
+        if self._request is not None and all(read.done for read in self._request.reads):
+            self._request = None  # it has timed out, and its reply may never come
+        if self._request is None and self._waiting:
+            self._request = LeaderRequest(next(self._numbers), leader_id, self._take())
+            request = ReadIndex(request=self._request.number)
+            self._network.send(leader_id, PeerMessage(term=self._engine.term, read_index=request))
+
+    def _finish_round(self) -> None:
+        current = self._round
+        if current is None or current.term != self._engine.term:
+            return
+        voters = self._members.current.voters
+        if self._leader.is_majority(lambda progress: progress.round_seen >= current.number, voters):
+            self._round = None
+            for read in current.reads:
+                read.resolve(current.index)
+
+    def _take(self) -> list[Read]:
+        waiting, self._waiting = self._waiting, []
+        return [read for read in waiting if not read.done]

@@ -1,0 +1,351 @@
+"""SnapshotSender: the leader's half of a snapshot. snapshot_receiver.py explains snapshots.
+
+A state file goes out in pieces, one in flight. With every heartbeat the leader asks the follower how far it
+has come. It is the state of the first kept segment. But a learner that has nothing yet gets the newest one,
+if the log is long, and the segments before it as files (Completer). Never a voter: one that lacks
+old segments could become the leader, and have others give up theirs.
+
+SnapshotReceiver: the follower's half of a snapshot.
+
+A snapshot is the state at the log's start, for a follower that lacks entries which are no longer kept. It is
+small beside the log: topics, offsets, producers and members, no records.
+
+    leader     sends the state file of the first kept segment (as of base - 1) in pieces (snapshot_sender.py)
+    follower   collects the pieces in memory. When it has all of them and their checksum is right:
+               it has committed or holds the entry before base     nothing to do: entries may follow
+               its own states are lost, and a segment here
+               begins with this one                                it takes that state, and keeps its entries
+               otherwise                                           log and machine start over at base
+
+Everything before `base` is committed: a node holds it, or holds nothing that is worth keeping. So an install
+that has begun goes on under any leader, and the engine commits nothing on this path.
+
+While the log is replaced (storage/installation.py: in which order, in the worker's thread)
+the node hears its leader and answers votes, but takes no entries and does not stand.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from quorumlog.proto.checksum import Buffer, crc32c
+from quorumlog.proto.peer_pb2 import InstallSnapshot, PeerMessage, SnapshotReply
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.context import Site
+from quorumlog.raft.progress import Progress, SnapshotProgress, State
+from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed
+from quorumlog.storage.frame import BadFrame
+from quorumlog.storage.installation import Installation
+from quorumlog.storage.segment_header import SegmentHeader
+
+logger = logging.getLogger(__name__)
+
+
+PIECE_BYTES: Final = 256 << 10
+
+
+class SnapshotSender:
+    """Sends the state to peers that lack entries before the log's start. Each one's Progress says how far."""
+
+    def __init__(self, site: Site) -> None:
+        self.begun = 0  # transfers since the node started
+        self._engine = site.engine
+        self._log = site.log
+        self._network = site.host.network
+        self._alarms = site.alarms
+        self._members = site.members
+        self._long_bytes = site.config.replay_bytes
+
+    def needs_state(self, peer_id: str, progress: Progress) -> bool:
+        """Does the peer lack entries that are not kept, or all entries of a long log?"""
+        first = self._log.first_index
+        return progress.next < first or (progress.next == 1 and self._base_for(peer_id, progress) > first)
+
+    def _base_for(self, peer_id: str, progress: Progress) -> int:
+        """Return the segment that the peer's log is to begin with."""
+        first, newest = self._log.first_index, self._log.newest_state
+        is_new = progress.next == 1 and self._members.is_learner(peer_id)
+        return newest if is_new and newest > first and self._log.size_bytes >= self._long_bytes else first
+
+    def send(self, peer_id: str, progress: Progress, *, heartbeat: bool) -> None:
+        """Send the next piece, if it may go, to a peer that lacks entries before the log's start."""
+        snapshot = progress.snapshot
+        if snapshot is None and progress.state is State.SNAPSHOT and not heartbeat:
+            return  # the state could not be read
+        try:
+            if snapshot is None or snapshot.header.base < self._log.first_index:
+                snapshot = self._open(self._base_for(peer_id, progress))
+                logger.info("%s lacks entries before %d: sending the state", peer_id, snapshot.header.base)
+                self.begun += 1
+                progress.become_snapshot(snapshot)
+                self._send(peer_id, snapshot, 0, b"")
+            elif heartbeat:
+                snapshot.heartbeat()
+                self._send(peer_id, snapshot, 0, b"")
+            elif (position := snapshot.wanted) is not None:
+                piece = snapshot.source.read(position, PIECE_BYTES)
+                snapshot.sent()
+                self._send(peer_id, snapshot, position, piece)
+        except Damaged as error:
+            self._log.report(error)
+            self._alarms.damage(error)
+            progress.lack_snapshot()
+
+    def on_reply(self, peer_id: str, progress: Progress, reply: SnapshotReply) -> None:
+        """Take a reply of this term and session."""
+        snapshot = progress.snapshot
+        if snapshot is None or reply.base != snapshot.header.base:
+            return
+        if reply.installed:
+            logger.info("%s has the state before entry %d", peer_id, reply.base)
+            progress.installed()
+        else:
+            snapshot.answered(reply.position)
+
+    def _open(self, base: int) -> SnapshotProgress:
+        assert base > 1, "nothing was dropped, and a peer lacks it"
+        return SnapshotProgress(self._log.header_of(base), self._log.open_state(base))
+
+    def _send(self, peer_id: str, snapshot: SnapshotProgress, position: int, piece: bytes) -> None:
+        header = snapshot.header
+        message = InstallSnapshot(
+            base=header.base,
+            previous_term=header.previous_term,
+            previous_chain=header.previous_chain,
+            previous_base=header.previous_base,
+            ordinal=header.ordinal,
+            size=snapshot.source.size,
+            crc32c=snapshot.source.crc,
+            position=position,
+        )
+        attachment = [piece] if piece else []
+        self._network.send(peer_id, PeerMessage(term=self._engine.term, install_snapshot=message), attachment)
+
+
+LOOK_S: Final = 0.1  # how often to retry an install for which the disk had no room
+STATE_BYTES_MAX: Final = 512 << 20  # above a snapshot with the group and producer tables full
+
+
+@dataclass(slots=True)
+class Incoming:
+    """A state that is being collected, and the leader and session that it comes from."""
+
+    leader_id: str
+    session: int
+    term: int
+    header: SegmentHeader
+    size: int
+    crc: int
+    data: bytearray = field(default_factory=bytearray)  # at most `size` bytes
+
+    def is_of(self, other: Incoming) -> bool:
+        """Are both the same state, from the same session and term?"""
+        return (self.leader_id, self.session, self.term, self.header, self.size, self.crc) == (
+            other.leader_id,
+            other.session,
+            other.term,
+            other.header,
+            other.size,
+            other.crc,
+        )
+
+
+class SnapshotReceiver:
+    """The follower's half.
+
+    - At most one state is collected, at most one is being installed.
+    - From the moment an install begins until it ends nothing is appended, synced or sealed here.
+    """
+
+    def __init__(
+        self,
+        site: Site,
+        *,
+        is_idle: Callable[[], bool],
+        adopt: Callable[[int, Callable[[], None]], None],
+        installed: Callable[[], None],
+        found_state: Callable[[], None],
+    ) -> None:
+        """`is_idle`: is nothing being written?
+
+        `adopt`: the log starts over at that index, with the state that was loaded. `installed`: entries may
+        come.
+        `found_state`: a log whose states were lost has one again, and its entries still.
+        """
+        self.installs = 0  # finished since the node started
+        self._engine = site.engine
+        self._journal = site.journal
+        self._log = site.log
+        self._network = site.host.network
+        self._worker = site.host.seal_worker
+        self._alarms = site.alarms
+        self._hard_state = site.hard_state
+        self._states = site.states
+        self._load = site.machine.load
+        self._is_idle = is_idle
+        self._adopt = adopt
+        self._installed = installed
+        self._found_state = found_state
+        self._incoming: Incoming | None = None
+        self._installation: Installation | None = None
+        self._restore: Callable[[], None] | None = None  # of the state that is being installed
+        self._waits_for_room = False  # to finish an install that has replaced the log
+        self._look_at = 0.0
+
+    @property
+    def is_installing(self) -> bool:
+        return self._installation is not None
+
+    def on_install(
+        self, peer_id: str, session: int, term: int, message: InstallSnapshot, attachment: Buffer | None
+    ) -> None:
+        """Take a piece of the leader's state, or its request how far this node has come. Raises BadFrame."""
+        told = _incoming_of(peer_id, session, term, message)
+        if self.is_installing:
+            assert self._incoming is not None
+            is_the_same = self._incoming.header == told.header
+            self._reply(peer_id, message.base, told.size if is_the_same else 0)
+        elif self._is_needless(message):
+            self._incoming = None
+            self._reply(peer_id, message.base, 0, installed=True)
+        else:
+            incoming = self._collect(told, message.position, attachment or b"")
+            # Answered first: the install may be over before this call returns.
+            self._reply(peer_id, message.base, len(incoming.data))
+            if len(incoming.data) == incoming.size and self._is_idle():
+                if self._states.is_lost and self._log.holds_segment(incoming.header):
+                    self._keep_log(incoming)
+                else:
+                    self._begin(incoming)
+
+    def deadline(self) -> float:
+        """Return when to look again whether an install can go on."""
+        return self._look_at if self.is_installing else math.inf
+
+    def tick(self, now: float) -> None:
+        """Finish an install that had no room."""
+        self._look_at = now + LOOK_S
+        if self._waits_for_room:
+            self._waits_for_room = False
+            self._finish()
+
+    def _keep_log(self, incoming: Incoming) -> None:
+        """Put the state before this log's entries: those from base on stay, since they may be acknowledged.
+
+        It runs on the loop, which has nothing else to do until there is a state.
+        """
+        base = incoming.header.base
+        try:
+            self._log.begin_with(incoming.header, bytes(incoming.data))
+        except NoSpace as error:
+            self._alarms.disk_full(error)  # the leader's next request tries again
+            return
+        except SyncFailed as error:
+            fail(error)
+        self._incoming = None
+        logger.warning("entries before %d are kept nowhere: this log begins there, too", base)
+        self._found_state()
+        self._reply(incoming.leader_id, base, incoming.size, installed=True)
+
+    def _is_needless(self, message: InstallSnapshot) -> bool:
+        if self._states.is_lost:
+            return message.base < self._log.first_index  # of no use: this log begins later
+        if message.base - 1 <= self._engine.commit_index:
+            return True
+        return self._journal.term_at(message.base - 1) == message.previous_term
+
+    def _collect(self, told: Incoming, position: int, piece: Buffer) -> Incoming:
+        """Add the piece if it is the next one. Any other was added before, or will come again."""
+        incoming = self._incoming
+        if incoming is None or not incoming.is_of(told):
+            incoming = self._incoming = told
+        if position != len(incoming.data):
+            return incoming
+        if position + len(piece) > incoming.size:
+            raise BadFrame(position, "end of the piece", incoming.size, position + len(piece))
+        incoming.data += piece
+        if len(incoming.data) == incoming.size and crc32c(incoming.data) != incoming.crc:
+            logger.warning("the state from %s arrived damaged: asking for it again", told.leader_id)
+            incoming.data.clear()
+        return incoming
+
+    def _begin(self, incoming: Incoming) -> None:
+        assert incoming.header.base - 1 > self._engine.commit_index, "would take back committed entries"
+        base, first_index, last_index = incoming.header.base, self._log.first_index, self._log.last_index
+        if last_index < first_index:
+            logger.info("this node is new: it begins with the state before entry %d", base)
+        else:
+            logger.warning(
+                "entries before %d are kept nowhere: the leader's state replaces entries %d to %d",
+                base,
+                first_index,
+                last_index,
+            )
+        state = bytes(incoming.data)
+        self._installation = self._log.begin_install(incoming.header, state)
+        self._worker.submit(partial(self._prepare, self._installation, state), self._prepared)
+
+    def _prepare(self, installation: Installation, state: bytes) -> None:
+        """In the worker's thread. A state that cannot be loaded leaves the log as it was."""
+        self._restore = self._load(installation.header.base, state)
+        installation.prepare()
+
+    def _prepared(self, error: BaseException | None) -> None:
+        installation, incoming = self._installation, self._incoming
+        restore, self._restore = self._restore, None
+        assert installation is not None
+        assert incoming is not None
+        if isinstance(error, NoSpace):
+            self._alarms.disk_full(error)
+            self._installation = None  # the leader's next request tries again
+            return
+        if error is not None:
+            fail(error)
+        assert restore is not None
+        self._log.switch_to(installation)
+        self._adopt(incoming.header.base, restore)
+        self._finish()
+
+    def _finish(self) -> None:
+        assert self._installation is not None
+        self._worker.submit(self._installation.finish, self._finished)
+
+    def _finished(self, error: BaseException | None) -> None:
+        installation, incoming = self._installation, self._incoming
+        assert installation is not None
+        assert incoming is not None
+        if isinstance(error, NoSpace):
+            self._alarms.disk_full(error)
+            self._waits_for_room = True
+            return
+        if error is not None:
+            fail(error)
+        self._alarms.has_room()
+        self._log.end_install(installation)
+        self._installation = self._incoming = None
+        self.installs += 1
+        base = incoming.header.base
+        logger.warning("this log starts over at entry %d", base)
+        self._reply(incoming.leader_id, base, incoming.size, installed=True)
+        self._installed()
+
+    def _reply(self, peer_id: str, base: int, position: int, *, installed: bool = False) -> None:
+        reply = SnapshotReply(base=base, position=position, installed=installed, voter=self._hard_state.voter)
+        self._network.send(peer_id, PeerMessage(term=self._engine.term, snapshot_reply=reply))
+
+
+def _incoming_of(peer_id: str, session: int, term: int, message: InstallSnapshot) -> Incoming:
+    """Return the state that a message announces, without data. Raises BadFrame."""
+    if message.size > STATE_BYTES_MAX:
+        raise BadFrame(0, "size of the state", STATE_BYTES_MAX, message.size)
+    if not 0 < message.previous_base < message.base:
+        raise BadFrame(0, "base of the segment before", message.base - 1, message.previous_base)
+    header = SegmentHeader(
+        message.base, message.previous_term, message.previous_chain, message.previous_base, message.ordinal
+    )
+    return Incoming(peer_id, session, term, header, message.size, message.crc32c)

@@ -1,0 +1,114 @@
+"""Syncer: makes entries durable, one sync at a time, away from the loop, each for all that waits."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable
+from typing import Final
+
+from quorumlog.proto import entry_pb2
+from quorumlog.raft.base.errors import fail
+from quorumlog.raft.base.histogram import Histogram
+from quorumlog.raft.context import Site
+from quorumlog.storage.errors import NoSpace
+from quorumlog.storage.log import PendingSync
+
+logger = logging.getLogger(__name__)
+
+INTERVAL_S: Final = 1.0  # of the policy `interval`
+# The file says how far it is durable one sync late. When nothing comes for so long, one more sync says the
+# rest, so that damage to the newest entries differs from a torn tail.
+IDLE_S: Final = 0.5
+
+
+class Syncer:
+    """Syncs the log as the sync policy asks; `on_durable` is called when more is durable.
+
+    The same worker prepares the next segment's files, so that starting it costs the loop little.
+    """
+
+    def __init__(self, site: Site, on_durable: Callable[[], bool]) -> None:
+        self.histogram = Histogram()  # of the syncs themselves, without the way to and from the worker
+        self.last_s = 0.0  # the duration of the last sync, including its wait for the worker
+        self._log = site.log
+        self._journal = site.journal
+        self._durability = site.durability
+        self._worker = site.host.sync_worker
+        self._clock = site.host.clock
+        self._on_durable = on_durable
+        self._ticket: PendingSync | None = None
+        self._began = self._clock()
+        self._took_s = 0.0  # written by the worker, read when it is done
+        self._mark_is_behind = False
+        self._preparing = False
+
+    @property
+    def busy(self) -> bool:
+        return self._ticket is not None
+
+    @property
+    def target(self) -> int:
+        """The last entry that the sync under way will prove; if there is none, the last durable one."""
+        return self._ticket.target if self._ticket is not None else self._log.durable_index
+
+    @property
+    def began(self) -> float:
+        """When the newest sync began."""
+        return self._began
+
+    def busy_s(self, now: float) -> float:
+        """How long the sync that is under way has taken."""
+        return now - self._began if self._ticket is not None else 0.0
+
+    def start(self) -> None:
+        """Begin a sync if one is due and none is under way."""
+        if self.deadline() <= self._clock():
+            self.begin()
+
+    def begin(self) -> None:
+        """Begin a sync, unless one is under way."""
+        if self._ticket is None:
+            self._began = self._clock()
+            self._ticket = self._log.begin_sync()
+            self._worker.submit(self._run, self._done)
+
+    def deadline(self) -> float:
+        """Return when the next sync is due; math.inf: there is nothing to sync, or one is under way."""
+        if self._ticket is not None:
+            return math.inf
+        if self._log.durable_index >= self._journal.last_index:
+            return self._began + IDLE_S if self._mark_is_behind else math.inf
+        policy = self._durability.policy
+        if policy == entry_pb2.SYNC_OS and self._durability.wanted_index <= self._log.durable_index:
+            return math.inf
+        return -math.inf if policy == entry_pb2.SYNC_ALWAYS else self._began + INTERVAL_S
+
+    def _run(self) -> None:
+        ticket, began = self._ticket, self._clock()
+        assert ticket is not None
+        ticket.run()
+        self._took_s = self._clock() - began
+
+    def _done(self, error: BaseException | None) -> bool:
+        ticket, self._ticket = self._ticket, None
+        assert ticket is not None
+        if error is not None:
+            fail(error)
+        self.last_s = self._clock() - self._began
+        log, before = self._log, self._log.durable_index
+        self._mark_is_behind = log.finish_sync(ticket) > before
+        if log.wants_next and not self._preparing:
+            self._preparing = True
+            self._worker.submit(log.prepare_next, self._prepared)
+        if log.durable_index < self._journal.last_index:
+            self.start()
+        self.histogram.add(self._took_s)
+        return self._on_durable()
+
+    def _prepared(self, error: BaseException | None) -> None:
+        self._preparing = False
+        if isinstance(error, NoSpace):
+            logger.warning("no room for the next segment yet: %s", error)
+        elif error is not None:
+            fail(error)

@@ -1,0 +1,145 @@
+"""Transfer: hands leadership over on purpose.
+
+wait     the leader proposes nothing new until the target holds this log to its end, durably
+told     the leader has told the target to stand at once, past pre-vote
+done     another node leads; or the time has passed, or it cannot be: then the leader goes on as before
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from quorumlog.proto.peer_pb2 import PeerMessage, TimeoutNow
+from quorumlog.raft.base.errors import NotLeader, RaftError, TransferFailed
+from quorumlog.raft.context import Site
+from quorumlog.raft.leader import Leader
+
+logger = logging.getLogger(__name__)
+
+TransferOutcome = str | RaftError  # the new leader's id
+
+
+@dataclass(slots=True)
+class Attempt:
+    """One try to hand over."""
+
+    target: str
+    term: int
+    deadline: float
+    resolve: Callable[[TransferOutcome], None]
+    told: bool = False
+
+
+class Transfer:
+    """At most one attempt at a time; each is resolved once, with the new leader's id or TransferFailed."""
+
+    def __init__(self, site: Site, leader: Leader) -> None:
+        self.stands_in_term = 0  # this node stands, in that term, because a leader told it to
+        self.is_under_way = False  # then nothing may be proposed: the target has to reach the end of this log
+        self._node_id = site.config.node_id
+        self._engine = site.engine
+        self._journal = site.journal
+        self._members = site.members
+        self._network = site.host.network
+        self._clock = site.host.clock
+        self._wake = site.wake
+        self._settles_s = 2 * site.config.election_timeout_s_max  # by then the target has won, or will not
+        self._leader = leader
+        self._attempt: Attempt | None = None
+
+    @property
+    def heir(self) -> str | None:
+        """The node that was told to stand, until it is heard to lead."""
+        return self._attempt.target if self._attempt is not None and self._attempt.told else None
+
+    def not_leader(self) -> NotLeader:
+        """Return the error for a caller that needs the leader; it names the node to ask, if one is known."""
+        leader = self._engine.leader_id
+        if leader in (None, self._node_id):
+            leader = self.heir  # it most likely leads in a moment: callers need not search
+        return NotLeader(leader, None, self._engine.term)
+
+    def begin(self, target: str | None, timeout_s: float, resolve: Callable[[TransferOutcome], None]) -> None:
+        """Hand leadership to `target`, or to the most advanced voter; `resolve` is called once.
+
+        The outcome is the new leader's id, or TransferFailed. Raises NotLeader, TransferFailed.
+        """
+        if not self._engine.leads:
+            raise self.not_leader()
+        if not self._engine.has_taken_over or self._members.current.index > self._engine.commit_index:
+            raise TransferFailed("this leader has not committed its first entry, or a change of members, yet")
+        if self._attempt is not None:
+            raise TransferFailed(f"leadership is being handed to {self._attempt.target} already")
+        name = target or self._leader.furthest()
+        if name is None:
+            raise TransferFailed("no other voter is connected")
+        if name == self._node_id:
+            raise TransferFailed(f"{name} leads already")
+        if not self._members.is_voter(name):
+            raise TransferFailed(f"{name} is no voter of this cluster")
+        if not self._leader.counts(name):
+            raise TransferFailed(f"{name} is not connected to the leader")
+        logger.info("term %d: handing leadership to %s", self._engine.term, name)
+        self._attempt = Attempt(name, self._engine.term, self._clock() + timeout_s, resolve)
+        self.is_under_way = True
+        self._wake()
+
+    def deadline(self) -> float:
+        """Return when to give the attempt up."""
+        return self._attempt.deadline if self._attempt is not None else math.inf
+
+    def tick(self, now: float) -> None:
+        """Tell the target to stand when it holds the whole log; give up when the time has passed."""
+        attempt = self._attempt
+        if attempt is None:
+            return
+        leads = self._engine.leads and self._engine.term == attempt.term
+        if leads and not attempt.told:
+            self._tell(attempt, now)
+        if now >= attempt.deadline and self._attempt is not None:
+            self._fail(_why_not(attempt, leads=leads))
+
+    def leads_now(self, leader_id: str, term: int) -> None:
+        """A node has been heard to lead, in that term."""
+        attempt = self._attempt
+        if attempt is None or term <= attempt.term:
+            return
+        if leader_id == attempt.target:
+            self._resolve(leader_id)
+        else:
+            self._fail(f"{leader_id} was elected instead of {attempt.target}")
+
+    def on_timeout_now(self, peer_id: str) -> None:
+        """A leader hands over to this node, which may vote."""
+        if peer_id == self._engine.leader_id and self._members.is_voter(self._node_id):
+            logger.info("term %d: %s hands leadership over to this node", self._engine.term, peer_id)
+            self.stands_in_term = self._engine.term + 1
+            self._engine.stand_now()  # a heartbeat may come with the same packet
+
+    def _tell(self, attempt: Attempt, now: float) -> None:
+        progress = self._leader.progress.get(attempt.target)
+        if progress is None or not self._leader.counts(attempt.target):
+            self._fail(f"the connection with {attempt.target} ended; this node leads on")
+        elif progress.match >= self._journal.last_index:
+            attempt.told = True
+            attempt.deadline = min(attempt.deadline, now + self._settles_s)
+            self._network.send(attempt.target, PeerMessage(term=self._engine.term, timeout_now=TimeoutNow()))
+
+    def _fail(self, reason: str) -> None:
+        self._resolve(TransferFailed(reason))
+
+    def _resolve(self, outcome: TransferOutcome) -> None:
+        attempt, self._attempt, self.is_under_way = self._attempt, None, False
+        assert attempt is not None
+        attempt.resolve(outcome)
+
+
+def _why_not(attempt: Attempt, *, leads: bool) -> str:
+    if not attempt.told:
+        return f"{attempt.target} did not catch up in time"
+    if leads:
+        return f"{attempt.target} was told to stand and did not win in time; this node leads on"
+    return f"{attempt.target} was told to stand; no new leader is known yet"
