@@ -16,11 +16,11 @@ How the parts fit
     Consensus -- Replica --+-- Leader     what to send to each peer, and which replies count
     (asyncio)              +-- Follower   which entries to take from a leader, and which to claim
                            +-- Election, Voting, Transfer, Reads, MemberChanges, Proposer, Applier ...
-                           +-- Upkeep     seal, check, repair and drop files; the peers' confirmations
+                           +-- Maintenance     seal, check, repair and drop files; the peers' confirmations
                            |
-                         Site             shared by every part:
+                         ReplicaContext             shared by every part:
                            +-- Engine     pysyncobj, tamed: roles, terms, votes, check-quorum
-                           +-- Journal    the log as the engine sees it; HardState: term and vote on disk
+                           +-- RaftLog    the log as the engine sees it; HardState: term and vote on disk
                            +-- Peers, Members, Durability, Alarms, Host ...
 
     consensus.py   the asyncio shell: loop, timer, threads, sockets; shell/ has its pieces
@@ -28,9 +28,9 @@ How the parts fit
     schedule.py    when a tick is due, and which parts it looks at
     steady.py      the common case of one small command, without a tick: read it first
     inbox.py       the table of messages; roster.py, handshake.py: work of several parts
-    upkeep/        work beside replication, most of it in the thread that seals
+    maintenance/        work beside replication, most of it in the thread that seals
     replication/   how entries, votes and snapshots go from node to node; decisions without I/O
-    site.py        the objects that every part shares
+    context.py        the objects that every part shares
     engine/        the only room that knows pysyncobj, and the engine's foundations
     base/          errors, alarms, status, and the protocols of the host and the machine
     network/       sessions between members, and the frame around their messages; it knows no replication
@@ -41,7 +41,7 @@ The life of an entry
 --------------------
     propose    Proposer queues the command. If nothing is under way, or much waits, all that waits
                becomes one entry
-    append     Journal computes header and chain and writes the entry to the segment, into the page cache
+    append     RaftLog computes header and chain and writes the entry to the segment, into the page cache
     sync       Syncer begins an fdatasync in its thread, for everything that was written before
     send       Leader sends the same buffers to each peer, within its window
     admit      the follower checks the frames, cuts a conflicting tail, and writes the new entries
@@ -75,7 +75,7 @@ means that fdatasync has returned. An entry is in flight between its append and 
 
 Left out on purpose
 -------------------
-- The engine's own journal, transport, snapshots and membership: docs/raft.md says why, hazard by hazard.
+- The engine's own raft_log, transport, snapshots and membership: docs/raft.md says why, hazard by hazard.
 - A persisted commit index: a node that lost its tail could commit new entries of its own.
 - Leases for reads: a round of messages costs little and rests on no clock.
 - Forwarding commands: a node that does not lead names the leader, and the caller goes there.

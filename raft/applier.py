@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.storage import format as layout
 from quorumlog.storage.errors import Damaged
@@ -24,7 +24,7 @@ class Applier:
 
     def __init__(
         self,
-        site: Site,
+        context: ReplicaContext,
         leader: Leader,
         seal: Callable[[Sealable], None],
         configured: Callable[[int], None],
@@ -33,18 +33,18 @@ class Applier:
         self.on_applied: list[Callable[[], None]] = []
         self.on_replayed: Callable[[int], None] = lambda time_ms: None  # the log's time at this node's start
         self.waits_for_repair = False
-        self.is_untold = False  # the listeners have yet to hear of applied entries
-        self._engine = site.engine
-        self._journal = site.journal
-        self._machine = site.machine
-        self._states = site.states
-        self._clock = site.host.clock
-        self._wake = site.host.wake
+        self.has_unreported = False  # the listeners have yet to hear of applied entries
+        self._engine = context.engine
+        self._raft_log = context.raft_log
+        self._machine = context.machine
+        self._snapshot_loader = context.snapshot_loader
+        self._clock = context.host.clock
+        self._wake = context.host.wake
         self._leader = leader
         self._seal = seal
         self._configured = configured
         self._apply_by = math.inf  # while committed entries wait
-        self._replays_through: float = site.log.last_index  # infinite afterwards
+        self._replays_through: float = context.log.last_index  # infinite afterwards
 
     @property
     def is_behind(self) -> bool:
@@ -77,28 +77,28 @@ class Applier:
             applied += 1
         self._apply_by = self._clock() + REPAIR_LOOK_S if self.waits_for_repair else math.inf
         if applied:
-            self.is_untold = True
-        if tells and self.is_untold:
-            self.tell_applied()
+            self.has_unreported = True
+        if tells and self.has_unreported:
+            self.notify_applied()
         return applied > 0
 
-    def tell_applied(self) -> None:
+    def notify_applied(self) -> None:
         """Call the listeners: the machine has changed."""
-        self.is_untold = False
+        self.has_unreported = False
         for listener in self.on_applied:
             listener()
 
     def _apply(self, index: int) -> int | None:
         """Apply one entry; return how many commands it held, or None if it has to be repaired first."""
         try:
-            frame = self._journal.frame_at(index)
+            frame = self._raft_log.frame_at(index)
         except Damaged as error:
-            if self._journal.log.is_sealed(index):
+            if self._raft_log.log.is_sealed(index):
                 self.waits_for_repair = True
                 return None  # its file is fenced, and a peer has it: the repair wakes us
             fail(error)
         self.waits_for_repair = False
-        if frame.flags & layout.STARTS_SEGMENT and index != self._states.base:
+        if frame.flags & layout.STARTS_SEGMENT and index != self._snapshot_loader.base:
             sealable = self._machine.begin_segment(index)
             if sealable is not None:
                 self._seal(sealable)
@@ -107,7 +107,7 @@ class Applier:
         if index >= self._replays_through and self._machine.time_ms:
             self._replays_through = math.inf
             self.on_replayed(self._machine.time_ms)
-        if self._engine.leads:
+        if self._engine.is_leader:
             self._leader.policy_applied(index, self._machine.sync_policy)
         if frame.kind == layout.KIND_MEMBERSHIP:
             self._configured(index)

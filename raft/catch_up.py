@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.progress import BATCH_BYTES_MAX
 from quorumlog.storage.errors import Damaged, OutOfLog
 
@@ -28,12 +28,12 @@ class CatchUpReader:
     - A result is used only in the leadership that asked for it, during which the log is never truncated.
     """
 
-    def __init__(self, site: Site) -> None:
-        self._journal = site.journal
-        self._log = site.log
-        self._alarms = site.alarms
-        self._worker = site.host.read_worker
-        self._wake = site.host.wake
+    def __init__(self, context: ReplicaContext) -> None:
+        self._raft_log = context.raft_log
+        self._log = context.log
+        self._alarms = context.alarms
+        self._worker = context.host.read_worker
+        self._wake = context.host.wake
         self._ready: dict[str, deque[_Message]] = {}
         self._in_flight: dict[str, deque[_Message]] = {}  # the worker thread fills these
 
@@ -47,8 +47,8 @@ class CatchUpReader:
                 _, data, count = ready.popleft()
                 return [data], count, len(data)
             ready.clear()
-        if self._journal.is_in_memory(index) or not self._log.is_sealed(index):
-            return self._journal.run_from(index, BATCH_BYTES_MAX)
+        if self._raft_log.is_in_memory(index) or not self._log.is_sealed(index):
+            return self._raft_log.run_from(index, BATCH_BYTES_MAX)
         if peer_id not in self._in_flight:
             messages = self._in_flight[peer_id] = deque()
             self._worker.submit(partial(self._read, index, messages), partial(self._done, peer_id, messages))

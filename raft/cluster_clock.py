@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 
 TOLERANCE_MS: Final = 1_000  # clocks that differ by less agree; it covers the delay of a reply
@@ -22,12 +22,12 @@ class ClusterClock:
       fall by itself, so a time that is ahead would last.
     """
 
-    def __init__(self, site: Site, leader: Leader) -> None:
+    def __init__(self, context: ReplicaContext, leader: Leader) -> None:
         self.has_agreed = False
-        self._site = site
+        self._context = context
         self._leader = leader
-        self._clock = site.host.clock
-        self._wall_clock_ms = site.host.wall_clock_ms
+        self._clock = context.host.clock
+        self._wall_clock_ms = context.host.wall_clock_ms
         self._offset_ms = self._wall_clock_ms() - self._clock() * 1000  # from the monotonic clock
         self._start_offset_ms = self._offset_ms
         self._own_until = -math.inf  # until when this node's clock is taken, unless it steps
@@ -38,7 +38,7 @@ class ClusterClock:
         if self.has_agreed:
             return now_ms
         clocks = self._clocks(self._clock(), self._wall_clock_ms())
-        return next((each for each in clocks if each + TOLERANCE_MS >= self._site.machine.time_ms), now_ms)
+        return next((each for each in clocks if each + TOLERANCE_MS >= self._context.machine.time_ms), now_ms)
 
     def now_ms(self) -> int:
         """Return the time as of the last agreement; before the first, as of this node's start."""
@@ -69,12 +69,12 @@ class ClusterClock:
 
     @property
     def _majority(self) -> int:
-        return len(self._site.members.current.voters) // 2 + 1
+        return len(self._context.members.current.voters) // 2 + 1
 
     def _clocks(self, now_s: float, own_ms: int) -> list[int]:
         """Return the clocks of the voters that have replied lately, ascending."""
-        voters = self._site.members.current.voters
-        clocks = [own_ms] if self._site.config.node_id in voters else []
+        voters = self._context.members.current.voters
+        clocks = [own_ms] if self._context.config.node_id in voters else []
         for peer_id in voters & self._leader.progress.keys():
             progress = self._leader.progress[peer_id]
             if progress.clock_ms and progress.clock_read_at > now_s - HEARD_S:
@@ -85,5 +85,5 @@ class ClusterClock:
         for each in (own_ms, *reversed(clocks)):
             if sum(abs(other - each) <= TOLERANCE_MS for other in clocks) >= self._majority:
                 return each
-        is_complete = clocks and len(clocks) == len(self._site.members.current.voters)
+        is_complete = clocks and len(clocks) == len(self._context.members.current.voters)
         return clocks[-self._majority] if is_complete else None  # they all differ: the median

@@ -1,4 +1,4 @@
-"""Site: the objects that all parts of a replica share, instead of a dozen arguments each.
+"""ReplicaContext: the objects that all parts of a replica share, instead of a dozen arguments each.
 
 It holds the objects that exist once per replica, below all parts: the configuration, the host, the log, the
 engine with its surroundings, the state machine and the peers. A part picks the ones it uses in its
@@ -19,15 +19,15 @@ from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.durability import Durability
 from quorumlog.raft.engine import Engine, EngineDelegate
 from quorumlog.raft.hard_state import HardState
-from quorumlog.raft.log import Journal
+from quorumlog.raft.log import RaftLog
 from quorumlog.raft.membership import Members
 from quorumlog.raft.peers import Peers
-from quorumlog.raft.snapshot_loader import StateSearch
+from quorumlog.raft.snapshot_loader import SnapshotLoader
 from quorumlog.storage.log import Log
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class ReplicaContext:
     """See the module."""
 
     config: RaftConfig
@@ -35,9 +35,9 @@ class Site:
     log: Log
     hard_state: HardState
     machine: Machine
-    journal: Journal
+    raft_log: RaftLog
     members: Members
-    states: StateSearch
+    snapshot_loader: SnapshotLoader
     engine: Engine
     peers: Peers
     durability: Durability
@@ -68,14 +68,14 @@ class Site:
         host: Host,
         replica: EngineDelegate,
         wake: Callable[[], None],
-    ) -> Site:
+    ) -> ReplicaContext:
         """Restore the machine from the newest state, and begin there with the engine. Raises StateLost."""
         members = Members(config.members)
-        journal = Journal(log, hard_state, members)
-        states = StateSearch(config.node_id, journal, machine)
-        states.restore()
-        engine = Engine(config, members.current.voters - {config.node_id}, journal, replica)
-        engine.start_at(states.base - 1)
+        raft_log = RaftLog(log, hard_state, members)
+        snapshot_loader = SnapshotLoader(config.node_id, raft_log, machine)
+        snapshot_loader.restore()
+        engine = Engine(config, members.current.voters - {config.node_id}, raft_log, replica)
+        engine.start_at(snapshot_loader.base - 1)
         peers = Peers(config.node_id, config.directory_id, members, hard_state, machine.newest_feature_level)
         return cls(
             config,
@@ -83,9 +83,9 @@ class Site:
             log,
             hard_state,
             machine,
-            journal,
+            raft_log,
             members,
-            states,
+            snapshot_loader,
             engine,
             peers,
             Durability(log, machine, engine),

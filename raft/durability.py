@@ -9,10 +9,10 @@ from quorumlog.storage.log import Log
 
 
 class Durability:
-    """See the module. `told_policy`: the policy that the leader sent last."""
+    """See the module. `leader_policy`: the policy that the leader sent last."""
 
     def __init__(self, log: Log, machine: Machine, engine: Engine) -> None:
-        self.told_policy: int = entry_pb2.SYNC_ALWAYS
+        self.leader_policy: int = entry_pb2.SYNC_ALWAYS
         self.wanted_index = 0  # old files can go once this entry is durable: it is synced under any policy
         self._log = log
         self._machine = machine
@@ -25,9 +25,9 @@ class Durability:
         A follower obeys its leader, since its own state may lag. A new leader assumes the strictest policy
         until it has applied everything that was acknowledged before it.
         """
-        if not self._engine.leads:
-            return self.told_policy
-        return self._machine.sync_policy if self._engine.has_taken_over else entry_pb2.SYNC_ALWAYS
+        if not self._engine.is_leader:
+            return self.leader_policy
+        return self._machine.sync_policy if self._engine.is_leader_ready else entry_pb2.SYNC_ALWAYS
 
     def countable(self, index: int) -> int:
         """Return how far this node's copy of the entries up to `index` counts: under `always`, if durable."""

@@ -10,7 +10,7 @@ the other steps back for a while instead of splitting the vote.
 
 Voting: which votes and requests for them reach the engine, and when this directory gets its vote.
 
-Patience: how much longer than usual a node waits before it takes another one for gone.
+AdaptiveTimeout: how much longer than usual a node waits before it takes another one for gone.
 
 On a machine with too much to do every node is late: the leader with its heartbeats, the followers with
 reading them. An election then costs more work and helps no one. So each node measures how late the messages
@@ -18,7 +18,7 @@ of the others are (its own stalls are part of that) and adds twice as much to it
 bounded, and halves every HALF_LIFE_S. A session that ends is another matter: it starts an election as soon as
 ever.
 
-VoteRoom: makes sure that a new term and a vote can be saved, before the engine hears of them.
+HardStateReserve: makes sure that a new term and a vote can be saved, before the engine hears of them.
 
 HardState writes them on the loop. On a full disk the process would end, and on a disk that hangs it could not
 even answer any more.
@@ -33,7 +33,7 @@ from typing import Any, Final
 
 from quorumlog.proto.peer_pb2 import PeerMessage, PreVote, PreVoteReply, RequestVote, Vote
 from quorumlog.raft.base.alarms import Alarm
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.hard_state import SPARES
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.transfer import Transfer
@@ -48,45 +48,47 @@ LOST_S: Final = (0.02, 0.12)
 FOUND_S: Final = (0.05, 0.15)
 # A node whose deadline has passed may only have slept: first it reads the waiting messages, and then its
 # second look has to come in time.
-DOUBT_S: Final = 0.02
-ASLEEP_S: Final = 0.1
+RECHECK_S: Final = 0.02
+STALLED_S: Final = 0.1
 RETRY: Final = 0.5  # of an election timeout: how soon to ask again after a refusal
 
 
 class Election:
     """The pre-votes that this node asks for and gives. `asking`: the term that it asks for, or 0."""
 
-    def __init__(self, site: Site, may_save: Callable[[], bool], defers: Callable[[], bool]) -> None:
+    def __init__(
+        self, context: ReplicaContext, may_save: Callable[[], bool], defers: Callable[[], bool]
+    ) -> None:
         """`may_save`: could this node save the vote that a yes promises?
 
         `defers` says whether other voters should still get the chance to win first.
         """
         self.asking = 0
-        self._node_id = site.config.node_id
-        self._engine = site.engine
-        self._journal = site.journal
-        self._members = site.members
-        self._peers = site.peers
-        self._network = site.host.network
-        self._hard_state = site.hard_state
-        self._clock = site.host.clock
+        self._node_id = context.config.node_id
+        self._engine = context.engine
+        self._raft_log = context.raft_log
+        self._members = context.members
+        self._peers = context.peers
+        self._network = context.host.network
+        self._hard_state = context.hard_state
+        self._clock = context.host.clock
         self._may_save = may_save
         self._defers = defers
-        self._sticky_s = STICKY * site.config.election_timeout_s_min
+        self._sticky_s = STICKY * context.config.election_timeout_s_min
         self._heard_leader_at = -math.inf
         self._granted: set[str] = set()
-        self._doubts_until: float | None = None
+        self._recheck_at: float | None = None
         self._requests: list[tuple[str, int, PreVote]] = []  # by peer and session, until the next tick
 
     @property
     def hears_leader(self) -> bool:
         """Has this node heard the leader so lately that an election would only disturb?"""
-        return self._clock() - self._heard_leader_at < self._sticky_s + self._engine.patience_s
+        return self._clock() - self._heard_leader_at < self._sticky_s + self._engine.extension_s
 
     def heard_leader(self, now: float) -> None:
         """A message of this term's leader came."""
         self._heard_leader_at = now
-        self._doubts_until = None
+        self._recheck_at = None
         self.asking = 0
 
     def lost_leader(self) -> None:
@@ -96,7 +98,7 @@ class Election:
 
     def majority_found(self) -> None:
         """There are sessions with a majority: if it has a leader, that one speaks at once."""
-        if self._heard_leader_at == -math.inf and not self._engine.leads:
+        if self._heard_leader_at == -math.inf and not self._engine.is_leader:
             self._engine.hasten_election(*FOUND_S)
 
     def deadline(self) -> float:
@@ -105,19 +107,19 @@ class Election:
 
     def tick(self, now: float) -> None:
         """Ask all voters, unless the leader may have been heard."""
-        if not self.doubts(now) and (request := self.begin()) is not None:
+        if not self.rechecks(now) and (request := self.begin()) is not None:
             for peer_id in sorted(self._members.current.voters - {self._node_id}):
                 self._network.send(peer_id, PeerMessage(term=self._engine.term, pre_vote=request))
 
-    def doubts(self, now: float) -> bool:
+    def rechecks(self, now: float) -> bool:
         """May the leader have sent something that is not read here yet? Not if its session has ended."""
         if self._heard_leader_at == -math.inf:
             return False
-        until, self._doubts_until = self._doubts_until, None
-        if until is not None and until <= now < until + ASLEEP_S:
+        until, self._recheck_at = self._recheck_at, None
+        if until is not None and until <= now < until + STALLED_S:
             return False
-        self._doubts_until = now + DOUBT_S
-        self._engine.look_again_at(self._doubts_until)
+        self._recheck_at = now + RECHECK_S
+        self._engine.set_election_deadline(self._recheck_at)
         return True
 
     def begin(self) -> PreVote | None:
@@ -131,8 +133,8 @@ class Election:
             return None
         self.asking = self._engine.term + 1
         self._granted = {self._node_id}
-        if self._is_enough():
-            self._stand()
+        if self._has_majority():
+            self._campaign()
             return None
         last_index, last_term = self._last
         return PreVote(next_term=self.asking, last_log_index=last_index, last_log_term=last_term)
@@ -163,28 +165,28 @@ class Election:
         """Take a reply; with a majority the engine stands at its next tick."""
         if not reply.granted or not self.asking or reply.next_term != self.asking:
             return
-        if self._engine.term + 1 != self.asking or self._engine.leads:
+        if self._engine.term + 1 != self.asking or self._engine.is_leader:
             self.asking = 0
             return
         self._granted.add(peer_id)
-        if self._is_enough():
-            self._stand()
+        if self._has_majority():
+            self._campaign()
 
     @property
     def _last(self) -> tuple[int, int]:
-        _, index, term = self._journal[-1]
+        _, index, term = self._raft_log[-1]
         return index, term
 
-    def _is_enough(self) -> bool:
+    def _has_majority(self) -> bool:
         voters = self._members.current.voters
         return 2 * len(self._granted & voters) > len(voters)
 
-    def _stand(self) -> None:
+    def _campaign(self) -> None:
         self.asking = 0
-        self._engine.stand()
+        self._engine.campaign()
 
     def _would_vote_for(self, peer_id: str, request: PreVote) -> bool:
-        if not self._hard_state.voter or request.next_term <= self._engine.term or self._engine.leads:
+        if not self._hard_state.voter or request.next_term <= self._engine.term or self._engine.is_leader:
             return False
         if self.hears_leader:
             return False
@@ -195,27 +197,27 @@ class Election:
         return peer_id < self._node_id
 
 
-LOOK_S: Final = 0.05  # how often a directory that does not vote looks whether it does now
+POLL_S: Final = 0.05  # how often a directory that does not vote looks whether it does now
 
 
 class Voting:
     """See the module. The time that it waits for is that of the directory's own vote."""
 
     def __init__(
-        self, site: Site, election: Election, transfer: Transfer, may_save: Callable[[int], bool]
+        self, context: ReplicaContext, election: Election, transfer: Transfer, may_save: Callable[[int], bool]
     ) -> None:
         """`may_save`: is there room on the disk for so many terms and votes?"""
-        self._engine = site.engine
-        self._journal = site.journal
-        self._peers = site.peers
-        self._states = site.states
-        self._hard_state = site.hard_state
-        self._network = site.host.network
+        self._engine = context.engine
+        self._raft_log = context.raft_log
+        self._peers = context.peers
+        self._snapshot_loader = context.snapshot_loader
+        self._hard_state = context.hard_state
+        self._network = context.host.network
         self._election = election
         self._transfer = transfer
         self._may_save = may_save
         self._votes: set[tuple[int, str]] = set()
-        self._look_at = 0.0
+        self._poll_at = 0.0
 
     def on_request(self, peer_id: str, term: int, request: RequestVote) -> None:
         """Take a candidate's request, unless this node hears a leader that does not hand over."""
@@ -238,7 +240,7 @@ class Voting:
         term = self._engine.term
         if message["type"] == "request_vote":
             last = {"last_log_index": message["last_log_index"], "last_log_term": message["last_log_term"]}
-            request = RequestVote(**last, transfer=message["term"] == self._transfer.stands_in_term)
+            request = RequestVote(**last, transfer=message["term"] == self._transfer.campaign_term)
             self._network.send(peer_id, PeerMessage(term=term, request_vote=request))
         else:
             assert (message["type"], message["term"]) == ("response_vote", term), (
@@ -248,20 +250,20 @@ class Voting:
 
     def deadline(self) -> float:
         """Return when to look whether this directory votes now."""
-        return math.inf if self._hard_state.voter else self._look_at
+        return math.inf if self._hard_state.voter else self._poll_at
 
     def tick(self, now: float) -> None:
         """Look."""
-        self._look_at = now + LOOK_S
+        self._poll_at = now + POLL_S
         self.become_voter()
 
     def become_voter(self) -> None:
         """Give this directory its vote, if the log or a new cluster says so (engine/membership.py)."""
-        if self._states.is_lost:
+        if self._snapshot_loader.is_lost:
             return
         if not self._hard_state.voter and not self._may_save(1):
             return
-        if self._peers.make_voter(self._engine, self._journal.last_index == 0):
+        if self._peers.make_voter(self._engine, self._raft_log.last_index == 0):
             logger.info("this node's votes and copies count from now on")
 
 
@@ -271,14 +273,14 @@ ALARM_S: Final = 0.2  # of patience: a heartbeat was as late as the next one is 
 TIMEOUTS_MAX: Final = 2  # election timeouts become longer by at most so many of the longest one
 
 
-class Patience:
+class AdaptiveTimeout:
     """See the module. It compares moments of one session and one leadership only."""
 
-    def __init__(self, site: Site) -> None:
-        self._engine = site.engine
-        self._alarms = site.alarms
-        self._heartbeat_s = site.config.heartbeat_s
-        self._s_max = TIMEOUTS_MAX * site.config.election_timeout_s_max
+    def __init__(self, context: ReplicaContext) -> None:
+        self._engine = context.engine
+        self._alarms = context.alarms
+        self._heartbeat_s = context.config.heartbeat_s
+        self._s_max = TIMEOUTS_MAX * context.config.election_timeout_s_max
         self._heard_at: dict[str, float] = {}
         self._peak_s = 0.0
         self._peak_at = 0.0
@@ -295,7 +297,7 @@ class Patience:
         self._heard_at[peer_id] = now
         if late_s > LATE_S and 2 * late_s > self.at(now):
             self._peak_s, self._peak_at = min(2 * late_s, self._s_max), now
-            self._engine.be_patient(self._peak_s)
+            self._engine.extend_timeouts(self._peak_s)
             if self._peak_s >= ALARM_S:
                 self._alarms.raise_(
                     Alarm.OVERLOADED,
@@ -321,19 +323,19 @@ class Patience:
             self._alarms.lower(Alarm.OVERLOADED, "messages come in time again")
         if self._peak_s < LATE_S:
             self._peak_s = 0.0
-        self._engine.be_patient(self._peak_s)
+        self._engine.extend_timeouts(self._peak_s)
 
 
 PREPARE_S: Final = 1.0  # how often the node looks for room, while there is none
 
 
-class VoteRoom:
+class HardStateReserve:
     """See the module."""
 
-    def __init__(self, site: Site, leader: Leader, would_block: Callable[[], bool]) -> None:
+    def __init__(self, context: ReplicaContext, leader: Leader, would_block: Callable[[], bool]) -> None:
         """`would_block` says whether the event loop must not wait for the disk now."""
-        self._hard_state = site.hard_state
-        self._alarms = site.alarms
+        self._hard_state = context.hard_state
+        self._alarms = context.alarms
         self._leader = leader
         self._would_block = would_block
         self._prepare_at = 0.0

@@ -79,7 +79,7 @@ CONTRACT: Final = {
 }  # fmt: skip
 
 # Called with the results of an entry once it is applied; with None if another entry took its index.
-Landed = Callable[[Sequence[object] | None], None]
+AppliedCallback = Callable[[Sequence[object] | None], None]
 
 _ROLES: Final = (Role.FOLLOWER, Role.CANDIDATE, Role.LEADER)  # by the number in raftState
 
@@ -188,7 +188,7 @@ class Engine(SyncObj):  # type: ignore[misc]
     - `deliver` takes votes and heartbeats, never entries.
     - No command is ever forwarded by the engine, and none is queued while this node does not lead.
     - `leads`: is this node the leader of its term?
-    - `has_taken_over`: does it lead, and has it applied its own first entry? Then it knows all that was
+    - `is_leader_ready`: does it lead, and has it applied its own first entry? Then it knows all that was
       acknowledged.
     """
 
@@ -205,15 +205,15 @@ class Engine(SyncObj):  # type: ignore[misc]
     ) -> None:
         self._peers: dict[str, PeerNode] = {}
         self._delegate = delegate
-        self._journal = journal
+        self._raft_log = journal
         self.term = self.commit_index = self.applied_index = 0
         self.role = Role.FOLLOWER
-        self.leads = self.has_taken_over = False
-        self._may_stand = False
+        self.is_leader = self.is_leader_ready = False
+        self._may_campaign = False
         self.no_op_index = 0  # the first entry of this node's newest leadership; 0: it has not led
-        self._waiting: dict[int, list[tuple[int, Landed]]] = {}  # by index: term, callback
+        self._waiting: dict[int, list[tuple[int, AppliedCallback]]] = {}  # by index: term, callback
         self._timeout_s = config.election_timeout_s_max  # as it was drawn last
-        self._patience_s = 0.0
+        self._extension_s = 0.0
         self._check_quorum_s = config.election_timeout_s_max
         name = f"{config.node_id}/{id(self)}"
         _journals[name] = journal
@@ -248,20 +248,20 @@ class Engine(SyncObj):  # type: ignore[misc]
         return None if leader is None else str(leader.id)
 
     @property
-    def is_majority(self) -> bool:
+    def is_sole_voter(self) -> bool:
         """Is there no other voter?"""
         return not self._SyncObj__otherNodes
 
     def election_deadline(self) -> float:
         """When to ask for an election, if no leader is heard before; inf: this node leads, or will stand."""
-        if self.leads or self._may_stand:
+        if self.is_leader or self._may_campaign:
             return math.inf
         return float(self._SyncObj__raftElectionDeadline)
 
     @property
-    def wants_to_stand(self) -> bool:
+    def wants_to_campaign(self) -> bool:
         """Will the engine stand at its next tick?"""
-        return self._may_stand and not self.leads
+        return self._may_campaign and not self.is_leader
 
     # Calls by the replica -------------------------------------------------------------------------
 
@@ -274,16 +274,16 @@ class Engine(SyncObj):  # type: ignore[misc]
     def commit_to(self, index: int) -> None:
         """Raise the commit index to an entry of this log."""
         if index > self.commit_index:
-            assert index <= self._journal.last_index, f"committing entry {index}, which is not here"
+            assert index <= self._raft_log.last_index, f"committing entry {index}, which is not here"
             self.commit_index = index
 
-    def advance_applied(self, index: int) -> Sequence[tuple[int, Landed]]:
+    def advance_applied(self, index: int) -> Sequence[tuple[int, AppliedCallback]]:
         """An entry was applied: return the terms and callbacks that waited for its index."""
         applied, committed = self.applied_index, self.commit_index
         assert index == applied + 1 <= committed, (index, applied, committed)
         self.applied_index = index
-        if self.leads and index >= self.no_op_index:
-            self.has_taken_over = True
+        if self.is_leader and index >= self.no_op_index:
+            self.is_leader_ready = True
         return self._waiting.pop(index, ())
 
     def forget_waiting_before(self, index: int) -> None:
@@ -293,11 +293,11 @@ class Engine(SyncObj):  # type: ignore[misc]
     def follows(self, peer_id: str) -> bool:
         """Is that peer the leader, as far as this node knows, and is no election about to begin?"""
         leader: Any = self._SyncObj__raftLeader
-        return leader is not None and leader is self._peers.get(peer_id) and not self._may_stand
+        return leader is not None and leader is self._peers.get(peer_id) and not self._may_campaign
 
     def heard_leader(self, now: float) -> None:
         """Restart the election timeout. Only if `follows`."""
-        self._SyncObj__raftElectionDeadline = now + self._timeout_s + self._patience_s
+        self._SyncObj__raftElectionDeadline = now + self._timeout_s + self._extension_s
 
     def heard_follower(self, peer_id: str, now: float) -> None:
         """A voter has replied in this term: that feeds check-quorum."""
@@ -316,37 +316,37 @@ class Engine(SyncObj):  # type: ignore[misc]
             self._SyncObj__lastResponseTime[node] = syncobj_module.monotonicTime()
         self._SyncObj__otherNodes: set[PeerNode] = nodes
 
-    def stand(self) -> None:
+    def campaign(self) -> None:
         """Become a candidate at the next tick, unless a leader is heard before."""
         self._SyncObj__raftElectionDeadline = 0.0
-        self._may_stand = True
+        self._may_campaign = True
 
-    def stand_now(self) -> None:
+    def campaign_now(self) -> None:
         """Become a candidate in this call, before another message of the leader can prevent it."""
-        self.stand()
+        self.campaign()
         self.doTick()
 
     def postpone_election(self, part: float = 1.0) -> None:
         """Look again whether there is a leader, after that part of a (random) election timeout."""
-        self._may_stand = False
+        self._may_campaign = False
         delay = part * super()._SyncObj__generateRaftTimeout()
         self._SyncObj__raftElectionDeadline = syncobj_module.monotonicTime() + delay
 
-    def look_again_at(self, moment: float) -> None:
+    def set_election_deadline(self, moment: float) -> None:
         """Look at that moment whether there is a leader."""
         self._SyncObj__raftElectionDeadline = moment
 
     @property
-    def patience_s(self) -> float:
-        """How much longer than usual it waits; see `be_patient`."""
-        return self._patience_s
+    def extension_s(self) -> float:
+        """How much longer than usual it waits; see `extend_timeouts`."""
+        return self._extension_s
 
-    def be_patient(self, patience_s: float) -> None:
+    def extend_timeouts(self, extension_s: float) -> None:
         """Wait so much longer from now on: for the leader, or for the replies of followers."""
-        self._patience_s = patience_s
-        self._SyncObj__conf.leaderFallbackTimeout = self._check_quorum_s + patience_s
+        self._extension_s = extension_s
+        self._SyncObj__conf.leaderFallbackTimeout = self._check_quorum_s + extension_s
 
-    def forgive_silence(self, late_s: float) -> None:
+    def discount_stall(self, late_s: float) -> None:
         """This leader did not run for `late_s`: it has yet to read its followers' replies of that time."""
         now, answered_at = syncobj_module.monotonicTime(), self._SyncObj__lastResponseTime
         for node, moment in answered_at.items():
@@ -364,7 +364,7 @@ class Engine(SyncObj):  # type: ignore[misc]
 
     def forget_leader(self) -> None:
         """Name no leader any more; its next message in this term brings it back."""
-        assert not self.leads
+        assert not self.is_leader
         self._SyncObj__raftLeader = None
 
     def deliver(self, peer_id: str, message: dict[str, Any]) -> None:
@@ -372,7 +372,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         assert message["type"] in DELIVERABLE, message["type"]
         assert "prevLogIdx" not in message
         if message["type"] in ("append_entries", "request_vote"):
-            self._may_stand = False  # there is a leader, or a candidate of a later term
+            self._may_campaign = False  # there is a leader, or a candidate of a later term
         self._SyncObj__onMessageReceived(self._peer(peer_id), message)
 
     def adopt_term(self, term: int, peer_id: str) -> None:
@@ -381,16 +381,16 @@ class Engine(SyncObj):  # type: ignore[misc]
             peer_id, {"type": "request_vote", "term": term, "last_log_index": 0, "last_log_term": -1}
         )
 
-    def append(self, command: Any, landed: Landed) -> Frame | None:
+    def append(self, command: Any, landed: AppliedCallback) -> Frame | None:
         """Append an entry as the leader.
 
         None: the disk is full, and nothing has changed. On a copy-on-write file system that can happen in
         space that was allocated before.
         """
-        assert self.leads
-        index, term = self._journal.last_index + 1, self.term
+        assert self.is_leader
+        index, term = self._raft_log.last_index + 1, self.term
         try:
-            frame = self._journal.add(command, index, term)
+            frame = self._raft_log.add(command, index, term)
         except NoSpace as error:
             self._delegate.engine_found_disk_full(error)
             return None
@@ -405,8 +405,8 @@ class Engine(SyncObj):  # type: ignore[misc]
 
     def _follow_role(self, _: int, state: int) -> None:
         self.role = _ROLES[state]
-        self.leads = self.role is Role.LEADER
-        self.has_taken_over = False
+        self.is_leader = self.role is Role.LEADER
+        self.is_leader_ready = False
 
     # Overrides -------------------------------------------------------------------------------
 
@@ -446,11 +446,11 @@ class Engine(SyncObj):  # type: ignore[misc]
 
     def _SyncObj__generateRaftTimeout(self) -> float:
         self._timeout_s = float(super()._SyncObj__generateRaftTimeout())
-        return self._timeout_s + self._patience_s
+        return self._timeout_s + self._extension_s
 
     def _SyncObj__tryLogCompaction(self) -> None:
         pass
 
     def _SyncObj__connectedToAnyone(self) -> bool:
-        may_stand, self._may_stand = self._may_stand, False
-        return may_stand
+        may_campaign, self._may_campaign = self._may_campaign, False
+        return may_campaign

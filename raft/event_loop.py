@@ -90,7 +90,7 @@ class ThreadWorker:
 
     def __init__(self, name: str, guard: Callable[[Callable[[], object]], object]) -> None:
         self._loop = asyncio.get_running_loop()
-        self._guard = guard
+        self._fail_stop = guard
         self._queue: SimpleQueue[_Work | None] = SimpleQueue()
         self._thread = Thread(target=self._run, name=name, daemon=True)
         self._started = False  # with the first work: the construction around it may still fail
@@ -120,12 +120,12 @@ class ThreadWorker:
             except BaseException as caught:  # noqa: BLE001 (whatever it is, the loop must hear of it)
                 error = caught
             try:
-                self._loop.call_soon_threadsafe(self._guard, partial(done, error))
+                self._loop.call_soon_threadsafe(self._fail_stop, partial(done, error))
             except RuntimeError:  # the loop is closed: the disk had hung
                 continue
 
 
-LOOK_S: Final = 0.1
+POLL_S: Final = 0.1
 BLOCKED_S: Final = 1.0  # longer than the longest election timeout: the others have replaced a leader by then
 # The alarm ends after so long without a wake that was half as late: Prometheus looks every 15 s.
 CALM_S: Final = 30.0
@@ -142,7 +142,7 @@ class RaisesAlarms(Protocol):
 
 
 class LoopWatch:
-    """See the module. It costs a timer every LOOK_S, between `start` and `stop`."""
+    """See the module. It costs a timer every POLL_S, between `start` and `stop`."""
 
     def __init__(self, alarms: RaisesAlarms, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self.histogram = Histogram()  # of how late it woke
@@ -153,14 +153,14 @@ class LoopWatch:
 
     def start(self) -> None:
         """Measure from now on."""
-        self._look_at(self._loop.time() + LOOK_S)
+        self._poll_at(self._loop.time() + POLL_S)
 
     def stop(self) -> None:
         """Measure no more."""
         if self._timer is not None:
             self._timer.cancel()
 
-    def _look_at(self, due: float) -> None:
+    def _poll_at(self, due: float) -> None:
         self._timer = self._loop.call_at(due, self._look, due)
 
     def _look(self, due: float) -> None:
@@ -171,10 +171,10 @@ class LoopWatch:
             self._late_at = now
             self._alarms.raise_(Alarm.LOOP_BLOCKED, f"the event loop stood still for {late_s:.1f} s")
         elif self._late_at is not None:
-            self._calm_down(late_s, now)
-        self._look_at(now + LOOK_S)
+            self._maybe_clear(late_s, now)
+        self._poll_at(now + POLL_S)
 
-    def _calm_down(self, late_s: float, now: float) -> None:
+    def _maybe_clear(self, late_s: float, now: float) -> None:
         assert self._late_at is not None
         if late_s >= BLOCKED_S / 2:
             self._late_at = now

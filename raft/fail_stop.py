@@ -1,4 +1,4 @@
-"""Guard: runs pieces of a replica. An exception that escapes is a bug or a broken disk: the process ends."""
+"""FailStop: runs pieces of a replica. An exception that escapes is a bug or a broken disk: the process ends."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from quorumlog.storage.log import Log
 logger = logging.getLogger(__name__)
 
 
-class Guard:
+class FailStop:
     """See the module.
 
     - `why_failed`: the reason for the failure; None: there is none. `fatal` returns if the process is not

@@ -7,7 +7,7 @@ from typing import Final, NoReturn
 from quorumlog.proto.birth_id import birth_id_of, may_be_same
 from quorumlog.raft.base.errors import EXIT_DAMAGED, Fatal
 from quorumlog.raft.base.peer_identity import PeerIdentity
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.confirmation_exchange import ConfirmationExchange
 from quorumlog.raft.snapshot_loader import WHY_NOT_VOTING
 
@@ -20,55 +20,57 @@ _OTHER_CLUSTER: Final = (
 class Handshake:
     """See the module."""
 
-    def __init__(self, site: Site, exchange: ConfirmationExchange) -> None:
-        self._site = site
+    def __init__(self, context: ReplicaContext, exchange: ConfirmationExchange) -> None:
+        self._context = context
         self._exchange = exchange
         self._seen_empty: dict[str, bytes] = {}  # by member: its last directory that came without a log
 
     def identity(self) -> PeerIdentity:
         """Return this node's identity."""
-        site = self._site
+        context = self._context
         return PeerIdentity(
-            site.config.directory_id,
-            site.engine.term,
-            site.members.current.index,
-            site.hard_state.incarnation,
-            site.log.durable_index,
-            site.machine.newest_feature_level,
-            site.machine.birth_id or site.machine.origin,
+            context.config.directory_id,
+            context.engine.term,
+            context.members.current.index,
+            context.hard_state.incarnation,
+            context.log.durable_index,
+            context.machine.newest_feature_level,
+            context.machine.birth_id or context.machine.origin,
             self._logged_birth_id(),
-            site.members.is_settled_voter(site.config.node_id, site.config.directory_id),
+            context.members.is_settled_voter(context.config.node_id, context.config.directory_id),
         )
 
     def why_not_voting(self) -> str | None:
         """Why this node's votes and copies do not count; None: they do."""
-        site = self._site
-        if site.states.is_lost:
+        context = self._context
+        if context.snapshot_loader.is_lost:
             return WHY_NOT_VOTING
-        return site.peers.why_not_voting(site.engine, site.journal.last_index == 0)
+        return context.peers.why_not_voting(context.engine, context.raft_log.last_index == 0)
 
     def why_refuse(self, peer_id: str, identity: PeerIdentity) -> str | None:
         """Why that peer can have no session; None: it can."""
-        site = self._site
-        if identity.term == 0 and peer_id in site.members.current.members:
+        context = self._context
+        if identity.term == 0 and peer_id in context.members.current.members:
             self._seen_empty[peer_id] = identity.directory_id
-        if not may_be_same(identity.birth_id, site.machine.birth_id or site.machine.origin):
+        if not may_be_same(identity.birth_id, context.machine.birth_id or context.machine.origin):
             return _OTHER_CLUSTER
         if self._has_other_log(peer_id, identity) or self._is_unproved_voter(peer_id, identity):
             return _OTHER_CLUSTER
-        known, needed = identity.feature_level, site.machine.feature_level
+        known, needed = identity.feature_level, context.machine.feature_level
         if known < needed:
             problem = f"{peer_id} knows feature level {known}, and the log has {needed}"
             return f"{problem}: install a newer quorumlog on {peer_id}"
         if (verdict := self._exchange.confirmations.why_refuse(identity)) is not None:
             return verdict
-        if site.states.is_lost:
+        if context.snapshot_loader.is_lost:
             return None  # it does not know the members, and takes nothing from a peer that it cannot check
-        engine = site.engine
+        engine = context.engine
         # The only voter knows as much as a leader, even before it has elected itself.
-        me = site.config.node_id
-        is_alone = site.members.current.voters == {me} and site.peers.may_elect(me)
-        return site.peers.why_refuse(peer_id, identity, engine.commit_index, leads=engine.leads or is_alone)
+        me = context.config.node_id
+        is_alone = context.members.current.voters == {me} and context.peers.may_elect(me)
+        return context.peers.why_refuse(
+            peer_id, identity, engine.commit_index, leads=engine.is_leader or is_alone
+        )
 
     def _logged_birth_id(self) -> bytes:
         """Return the birth id even before the log is applied, as after a start; empty: there is none.
@@ -76,16 +78,18 @@ class Handshake:
         A voter's log may hold acknowledged records and no readable first configuration. It cannot prove its
         history, so it gets an id that no cluster has, and only a cluster that has it as a voter takes it.
         """
-        site, machine = self._site, self._site.machine
+        context, machine = self._context, self._context.machine
         if machine.birth_id:
             return machine.birth_id
-        if site.members.first and not site.states.is_lost:  # a lost state had the real first one
-            return birth_id_of(machine.origin, site.members.first)
-        if machine.membership and not site.states.is_lost:
+        if (
+            context.members.first and not context.snapshot_loader.is_lost
+        ):  # a lost state had the real first one
+            return birth_id_of(machine.origin, context.members.first)
+        if machine.membership and not context.snapshot_loader.is_lost:
             return b""  # a state of the first release: see _is_unproved_voter
-        is_only_restored = bool(machine.origin) and site.engine.term == 0
-        if site.hard_state.voter and site.journal.last_index and not is_only_restored:
-            return birth_id_of(machine.origin, site.config.directory_id)
+        is_only_restored = bool(machine.origin) and context.engine.term == 0
+        if context.hard_state.voter and context.raft_log.last_index and not is_only_restored:
+            return birth_id_of(machine.origin, context.config.directory_id)
         return machine.origin
 
     def _has_other_log(self, peer_id: str, identity: PeerIdentity) -> bool:
@@ -93,8 +97,8 @@ class Handshake:
 
         A voter's may: a new cluster's first leader can fail before its first configuration is committed.
         """
-        machine, theirs = self._site.machine, identity.logged_birth_id
-        member = self._site.members.current.members.get(peer_id)
+        machine, theirs = self._context.machine, identity.logged_birth_id
+        member = self._context.members.current.members.get(peer_id)
         if member is not None and not member.learner:
             if not member.directory_id:  # in a restored cluster, it must come from the same backup
                 return not may_be_same(theirs, machine.origin)
@@ -109,19 +113,19 @@ class Handshake:
         A cluster that the first release founded may have none below feature level 4. An older release does
         not say whether it is a voter, and sends a birth id only after it has applied its log.
         """
-        site = self._site
-        if not (site.engine.leads and site.members.is_learner(peer_id)):
+        context = self._context
+        if not (context.engine.is_leader and context.members.is_learner(peer_id)):
             return False
         if identity.is_voter is None:
-            is_comparable = bool(identity.birth_id and site.machine.birth_id)
+            is_comparable = bool(identity.birth_id and context.machine.birth_id)
             return not is_comparable and self._seen_empty.get(peer_id) != identity.directory_id
         return identity.is_voter and not (identity.logged_birth_id and self._logged_birth_id())
 
-    def why_forgotten(self, identity: PeerIdentity) -> str | None:
+    def why_stale(self, identity: PeerIdentity) -> str | None:
         """Why a peer knows less than its directory once confirmed, by its Hello; None: it does not."""
-        return self._exchange.why_forgotten(identity)
+        return self._exchange.why_stale(identity)
 
     def forget(self, peer_id: str, reason: str) -> NoReturn:
         """A peer knows that this directory has forgotten: end, and never take part with it again."""
-        self._site.hard_state.forget()
+        self._context.hard_state.forget()
         raise Fatal(EXIT_DAMAGED, f"{peer_id} refuses this node: {reason}")

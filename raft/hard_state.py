@@ -14,7 +14,7 @@
 Version 2 had no directory id; version 1 no voter byte either, and all of its writers voted. A directory has
 the file from its beginning: a missing file, or one of another directory, is damage.
 
-A directory that has forgotten knows less than it once confirmed to a peer (upkeep/confirmations.py). No node
+A directory that has forgotten knows less than it once confirmed to a peer (maintenance/confirmations.py). No node
 opens it again, even if no peer that knows better is there.
 
 Each save replaces the whole file: temporary file, fsync, rename, directory fsync. That happens on the loop,

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import PeerMessage, StaleTerm
 from quorumlog.raft.base.short import Short
-from quorumlog.raft.context import Site
-from quorumlog.raft.election import Patience, VoteRoom
+from quorumlog.raft.context import ReplicaContext
+from quorumlog.raft.election import AdaptiveTimeout, HardStateReserve
 from quorumlog.raft.steady import Steady
 
 Handler = Callable[[str, int, PeerMessage, Buffer | None], None]  # peer, session, message, attachment
@@ -33,7 +33,7 @@ class Rule(NamedTuple):
     term: TermRule = TermRule.REPLY
     asks_for_vote: bool = False  # the engine may save a vote beside the term
     is_regular: bool = False  # it comes at least with each heartbeat
-    needs_state: bool = True  # a node that has lost its states drops it
+    needs_snapshot: bool = True  # a node that has lost its states drops it
     wakes: bool = True  # afterwards the next tick looks at every part
     hastens: bool = True  # it may bring the next deadline forward, without a tick
 
@@ -47,31 +47,31 @@ class Inbox:
 
     def __init__(
         self,
-        site: Site,
+        context: ReplicaContext,
         table: Mapping[str | None, Rule],
         steady: Steady,
-        patience: Patience,
-        vote_room: VoteRoom,
+        patience: AdaptiveTimeout,
+        hard_state_reserve: HardStateReserve,
         look_around: Callable[[], None],
     ) -> None:
         """`look_around`: the engine's term or role, or anything else, may have changed."""
-        self._engine = site.engine
-        self._sessions = site.peers.sessions
-        self._states = site.states
-        self._network = site.host.network
-        self._clock = site.host.clock
+        self._engine = context.engine
+        self._sessions = context.peers.sessions
+        self._snapshot_loader = context.snapshot_loader
+        self._network = context.host.network
+        self._clock = context.host.clock
         self._table = table
         self._steady = steady
         self._patience = patience
-        self._vote_room = vote_room
-        self._look_around = look_around
+        self._hard_state_reserve = hard_state_reserve
+        self._request_full_tick = look_around
 
     def receive(self, peer_id: str, session: int, message: PeerMessage, attachment: Buffer | None) -> bool:
         """Take a message. False: the next deadline stands. Raises storage's BadFrame for a bad attachment."""
         if self._sessions.get(peer_id) != session:
             return False
         rule = self._table.get(message.WhichOneof("message"), _TERM_ALONE)
-        if rule.needs_state and self._states.is_lost:
+        if rule.needs_snapshot and self._snapshot_loader.is_lost:
             return False
         if rule.is_regular:
             self._patience.heard(peer_id, self._clock())
@@ -79,13 +79,17 @@ class Inbox:
             return True
         rule.handle(peer_id, session, message, attachment)
         if rule.wakes:
-            self._look_around()
+            self._request_full_tick()
         return rule.hastens
 
     def receive_short(self, peer_id: str, session: int, short: Short, attachment: Buffer | None) -> bool:
         """Offer a short message to steady.py. False: `receive` has to take it. Raises BadFrame."""
         is_append, awaited, term, index, commit_index, clock_ms = short
-        if term != self._engine.term or self._sessions.get(peer_id) != session or self._states.is_lost:
+        if (
+            term != self._engine.term
+            or self._sessions.get(peer_id) != session
+            or self._snapshot_loader.is_lost
+        ):
             return False
         now = self._clock()
         self._patience.heard(peer_id, now)
@@ -97,11 +101,11 @@ class Inbox:
         """Apply the term's rule. False: the handler must not take the message."""
         term = self._engine.term
         saves = (message.term > term) + rule.asks_for_vote
-        if saves and not self._vote_room.has(saves):
-            if message.term > term and self._engine.leads:  # clients must not wait for a deposed leader
+        if saves and not self._hard_state_reserve.has(saves):
+            if message.term > term and self._engine.is_leader:  # clients must not wait for a deposed leader
                 self._engine.step_down()
                 self._engine.postpone_election()
-                self._look_around()
+                self._request_full_tick()
             return False  # as if it had been lost
         if message.term < term:
             if rule.term is TermRule.LEADER:
@@ -109,6 +113,6 @@ class Inbox:
             return rule.term is TermRule.ADOPT
         if message.term > term and rule.term is not TermRule.LEADER:
             self._engine.adopt_term(message.term, peer_id)
-            self._look_around()
+            self._request_full_tick()
             return False
         return True

@@ -17,7 +17,7 @@ from quorumlog.proto.invariants import checked
 from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage, SnapshotReply
 from quorumlog.raft.base.short import SMALL_BYTES
 from quorumlog.raft.catch_up import CatchUpReader
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.log import term_or_none
 from quorumlog.raft.progress import Progress, State
 from quorumlog.raft.snapshot import SnapshotSender
@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 # goes out alone: at once if a caller waits for it there, so that readers at all nodes are served at about the
 # same time; else a little later, since an entry may come.
 LAZY_PUSH_S: Final = 0.01
-LONE_S: Final = 0.9  # how much later a leader without peers does the work that goes with a heartbeat
+SINGLE_NODE_S: Final = 0.9  # how much later a leader without peers does the work that goes with a heartbeat
 
 # Looking up a member of an enum is slow in Python 3.11.
 _MATCHED: Final = AppendReply.MATCHED
@@ -46,26 +46,26 @@ class Leader:
     - Entries are on the disks of a majority only if they are committed.
     """
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, context: ReplicaContext) -> None:
         self.progress: dict[str, Progress] = {}
-        self.snapshots = SnapshotSender(site)
+        self.snapshots = SnapshotSender(context)
         self.is_silent = False  # its disk hangs: it sends nothing, so that the others elect a new leader
         self.on_heartbeat: Callable[[], None] = lambda: None  # called before each one
         self.heartbeat_at = 0.0
-        self._catch_up = CatchUpReader(site)
-        self._heartbeat_s = site.config.heartbeat_s
+        self._catch_up = CatchUpReader(context)
+        self._heartbeat_s = context.config.heartbeat_s
         self._next_push_at = math.inf  # when a commit index goes out without entries
-        self._engine = site.engine
-        self._journal = site.journal
-        self._network = site.host.network
-        self._clock = site.host.clock
-        self._peers = site.peers
-        self._sessions = site.peers.sessions
-        self._members = site.members
-        self._durability = site.durability
-        self._alarms = site.alarms
-        self._stages = site.stages
-        self._node_id, self._log = site.config.node_id, site.log
+        self._engine = context.engine
+        self._raft_log = context.raft_log
+        self._network = context.host.network
+        self._clock = context.host.clock
+        self._peers = context.peers
+        self._sessions = context.peers.sessions
+        self._members = context.members
+        self._durability = context.durability
+        self._alarms = context.alarms
+        self._stages = context.stages
+        self._node_id, self._log = context.config.node_id, context.log
         self._started_at = -math.inf
         self._strict_after: int | None = (
             None  # later entries are committed under `always`; None: they are not
@@ -74,14 +74,14 @@ class Leader:
         self._message = PeerMessage()  # reused: building one costs more than filling it in
         self._request = self._message.append_entries
         self._round = 0
-        self._must_answer = False
+        self._must_reply = False
         self._is_heartbeat = False
 
     def _check(self) -> None:
         commit_index = self._engine.commit_index
         assert self._strict_commit <= commit_index, f"{self._strict_commit} is safe, {commit_index} committed"
-        if self._engine.leads:
-            last_index = self._journal.last_index
+        if self._engine.is_leader:
+            last_index = self._raft_log.last_index
             for peer_id, progress in self.progress.items():
                 held = progress.match, progress.counted
                 assert max(held) <= last_index, f"{peer_id} holds {held}, this log ends at {last_index}"
@@ -89,12 +89,12 @@ class Leader:
     @property
     def leads_others(self) -> bool:
         """Does this node lead, and is there another member?"""
-        return self._engine.leads and bool(self.progress)
+        return self._engine.is_leader and bool(self.progress)
 
     def start(self, peer_ids: Iterable[str]) -> None:
         """The engine has just appended the first entry of a new leadership."""
         self._started_at, self.heartbeat_at = self._clock(), 0.0
-        self._stages.start_over()
+        self._stages.reset()
         before = self._engine.no_op_index - 1
         self._strict_after = before  # the strictest policy is assumed
         self.progress = {peer_id: Progress(before) for peer_id in peer_ids}
@@ -106,11 +106,11 @@ class Leader:
             self._catch_up.forget(peer_id)
         for peer_id in peer_ids:
             if peer_id not in self.progress:
-                self.progress[peer_id] = Progress(self._journal.last_index)
+                self.progress[peer_id] = Progress(self._raft_log.last_index)
 
     def stop(self) -> None:
         self.set_peers(())
-        self._stages.start_over()
+        self._stages.reset()
 
     def peer_connected(self, peer_id: str) -> None:
         progress = self.progress.get(peer_id)
@@ -119,7 +119,7 @@ class Leader:
         if progress.counted or not self._members.is_learner(peer_id):
             progress.restart()
         else:  # from entry 1 it would seem to have nothing, and to need a state
-            self.progress[peer_id] = Progress(self._journal.last_index)
+            self.progress[peer_id] = Progress(self._raft_log.last_index)
 
     # Who holds what --------------------------------------------------------------------------
 
@@ -147,7 +147,7 @@ class Leader:
         known = [(progress.match, name) for name, progress in self.progress.items() if self.counts(name)]
         return max(known)[1] if known else None
 
-    def awaits_first_word(self, voters: Collection[str], within_s: float) -> bool:
+    def awaits_first_reply(self, voters: Collection[str], within_s: float) -> bool:
         """Has this leadership only begun, and has a connected voter not answered in it yet?"""
         if self._clock() - self._started_at > within_s:
             return False
@@ -156,16 +156,20 @@ class Leader:
             for peer_id, progress in self.progress.items()
         )
 
-    def answers(self, peer_id: str, within_s: float) -> bool:
+    def is_responsive(self, peer_id: str, within_s: float) -> bool:
         """Has this voter answered within that time?"""
         progress = self.progress.get(peer_id)
         recent = progress is not None and progress.heard_at > self._clock() - within_s
         return recent and self.counts(peer_id)
 
-    def is_level(self, peer_id: str) -> bool:
-        """Does it hold all that was committed at the last `mark_level`?"""
+    def is_caught_up(self, peer_id: str) -> bool:
+        """Does it hold all that was committed at the last `mark_catch_up_target`?"""
         progress = self.progress.get(peer_id)
-        return progress is not None and progress.state is State.REPLICATE and progress.match >= progress.level
+        return (
+            progress is not None
+            and progress.state is State.REPLICATE
+            and progress.match >= progress.catch_up_target
+        )
 
     def holds(self, peer_id: str, index: int) -> bool:
         """Does it hold this log up to that entry?"""
@@ -177,12 +181,12 @@ class Leader:
         holding = sum(
             self.counts(peer_id) and progress.match >= index for peer_id, progress in self.progress.items()
         )
-        return 2 * holding > len(self._journal.members.current.voters)
+        return 2 * holding > len(self._raft_log.members.current.voters)
 
-    def mark_level(self) -> None:
+    def mark_catch_up_target(self) -> None:
         """With each heartbeat: a peer that keeps up holds the entries committed now when the next is due."""
         for progress in self.progress.values():
-            progress.level = self._engine.commit_index
+            progress.catch_up_target = self._engine.commit_index
 
     def is_majority(self, says: Callable[[Progress], bool], voters: Collection[str]) -> bool:
         """Do more than half of the voters say so? This node is one of them, and does."""
@@ -200,7 +204,7 @@ class Leader:
         is_strict = policy == entry_pb2.SYNC_ALWAYS
         if is_strict != (self._strict_after is not None):
             self._strict_commit = self.strict_commit
-            self._strict_after = self._journal.last_index if is_strict else None
+            self._strict_after = self._raft_log.last_index if is_strict else None
 
     @property
     def strict_commit(self) -> int:
@@ -229,7 +233,7 @@ class Leader:
         progress.voter, progress.lacks_files = reply.voter, reply.lacks_files
         progress.awaited, progress.clock_ms = reply.awaited, reply.clock_ms
         progress.synced = reply.synced_index
-        outcome, index, last_index = reply.outcome, reply.index, self._journal.last_index
+        outcome, index, last_index = reply.outcome, reply.index, self._raft_log.last_index
         if outcome == _MATCHED:
             if index > last_index or (reply.entry_term != self._engine.term and self._contradicts(reply)):
                 logger.error(
@@ -256,7 +260,7 @@ class Leader:
         if index > self._engine.applied_index:  # otherwise the next heartbeat's reply counts it
             self._stages.held(peer_id, index, now)
             self._count_reply(peer_id, progress, now)
-        return progress.is_due(self._journal.last_index, self._engine.commit_index)
+        return progress.is_due(self._raft_log.last_index, self._engine.commit_index)
 
     def _count_reply(self, peer_id: str, progress: Progress, now: float) -> None:
         if self._peers.count(peer_id, progress.voter, self._engine.commit_index):
@@ -268,7 +272,7 @@ class Leader:
 
         A power loss under a weak sync policy can take one from a majority. That majority's log counts now.
         """
-        ours = term_or_none(self._journal, reply.index)
+        ours = term_or_none(self._raft_log, reply.index)
         return bool(ours and reply.entry_term) and ours != reply.entry_term
 
     def on_snapshot_reply(self, peer_id: str, reply: SnapshotReply) -> None:
@@ -311,10 +315,10 @@ class Leader:
         if len(held) < needed:
             return False
         held.sort()
-        index = self._durability.countable(held[-needed] if needed else self._journal.last_index)
+        index = self._durability.countable(held[-needed] if needed else self._raft_log.last_index)
         if index <= commit_index or index < engine.no_op_index:
             return False
-        assert engine.leads, "only a leader commits by counting"
+        assert engine.is_leader, "only a leader commits by counting"
         self._durability.check(index)
         engine.commit_to(index)
         self._stages.committed(index)
@@ -324,10 +328,10 @@ class Leader:
 
     def heartbeat_deadline(self) -> float:
         """Return when the next heartbeat is due."""
-        if not self._engine.leads or self.is_silent:
+        if not self._engine.is_leader or self.is_silent:
             return math.inf
         if not self.progress and self._members.current.is_settled:
-            return self.heartbeat_at + LONE_S
+            return self.heartbeat_at + SINGLE_NODE_S
         return self.heartbeat_at
 
     def is_heartbeat_due(self, now: float) -> bool:
@@ -358,7 +362,7 @@ class Leader:
         index, ready, are_all_ready = frame.index, [], True
         commit_index = self._engine.commit_index
         for peer_id, progress in self.progress.items():
-            if progress.next == index and progress.may_send() and self._network.has_room(peer_id):
+            if progress.next == index and progress.may_send() and self._network.has_capacity(peer_id):
                 progress.sent(index, frame.size)
                 progress.commit_sent, progress.push_at = commit_index, None
                 ready.append(peer_id)
@@ -372,10 +376,10 @@ class Leader:
         """Send each peer what is due: entries, a probe, a snapshot or the commit index. See `send`."""
         if self.is_silent:
             return
-        self._must_answer = heartbeat or confirm
+        self._must_reply = heartbeat or confirm
         self._is_heartbeat = heartbeat
         next_push = math.inf
-        last_index, commit_index = self._journal.last_index, self._engine.commit_index
+        last_index, commit_index = self._raft_log.last_index, self._engine.commit_index
         for peer_id, progress in self.progress.items():
             if heartbeat:
                 progress.repeat_probe()
@@ -385,7 +389,7 @@ class Leader:
                 if not progress.awaited and now < (push_at := self._push_at(progress, now)):
                     next_push = min(next_push, push_at)  # until then an entry may take the commit index along
                     continue
-            if peer_id in self._sessions and self._network.has_room(peer_id):
+            if peer_id in self._sessions and self._network.has_capacity(peer_id):
                 self._send_to(peer_id, progress, now)
                 if progress.state is State.REPLICATE and progress.commit_sent < commit_index:
                     next_push = min(next_push, self._push_at(progress, now))
@@ -406,7 +410,7 @@ class Leader:
         return progress.push_at
 
     def _send_to(self, peer_id: str, progress: Progress, now: float) -> None:
-        if progress.state is State.SNAPSHOT or self.snapshots.needs_state(peer_id, progress):
+        if progress.state is State.SNAPSHOT or self.snapshots.needs_snapshot(peer_id, progress):
             self.snapshots.send(peer_id, progress, heartbeat=self._is_heartbeat)
             return
         try:
@@ -417,18 +421,18 @@ class Leader:
     def _send_due(self, peer_id: str, progress: Progress, now: float) -> None:
         if progress.may_probe():
             progress.probed()
-            self._send_append(peer_id, progress.next - 1, [], 0, 0, must_answer=True)
+            self._send_append(peer_id, progress.next - 1, [], 0, 0, must_reply=True)
             return
         sent = self._send_entries(peer_id, progress)
         is_due = progress.awaited or (progress.push_at is not None and now >= progress.push_at)
         news = is_due and progress.commit_sent < self._engine.commit_index
-        if not sent and progress.state is State.REPLICATE and (news or self._must_answer):
+        if not sent and progress.state is State.REPLICATE and (news or self._must_reply):
             self._send_append(peer_id, progress.next - 1, [], 0, 0)
 
     def _send_entries(self, peer_id: str, progress: Progress) -> bool:
         sent = False
-        while progress.next <= self._journal.last_index and progress.may_send():
-            if sent and not self._network.has_room(peer_id):
+        while progress.next <= self._raft_log.last_index and progress.may_send():
+            if sent and not self._network.has_capacity(peer_id):
                 break
             previous = progress.next - 1
             try:
@@ -452,18 +456,18 @@ class Leader:
         count: int,
         size: int,
         *,
-        must_answer: bool = False,
+        must_reply: bool = False,
     ) -> None:
         engine, progress, policy = self._engine, self.progress[peer_id], self._durability.policy
         self._round += 1
-        number = self._round if must_answer or self._must_answer else 0
+        number = self._round if must_reply or self._must_reply else 0
         progress.commit_sent, progress.push_at = engine.commit_index, None
         is_own = previous >= engine.no_op_index
         if is_own and not number and count <= 1 and size <= SMALL_BYTES and policy == entry_pb2.SYNC_ALWAYS:
             short = True, False, engine.term, previous, engine.commit_index, 0
             self._network.send_short((peer_id,), short, b"".join(buffers))
             return
-        previous_term = engine.term if is_own else self._journal.term_at(previous)
+        previous_term = engine.term if is_own else self._raft_log.term_at(previous)
         assert previous_term is not None, f"entry {previous} before a message is not here"
         self._message.term, request = engine.term, self._request
         request.previous_index, request.previous_term, request.count = previous, previous_term, count

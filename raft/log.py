@@ -10,7 +10,7 @@ to its own last entry. Admission makes both impossible: it advances the previous
 are here already, names the one place where a real conflict begins, and clamps the commit index to what the
 message verified.
 
-Journal: storage.Log as the engine, the leader and the applier use it. There is no second copy of the log.
+RaftLog: storage.Log as the engine, the leader and the applier use it. There is no second copy of the log.
 
 pysyncobj sees a list of (command, index, term) that begins with a stub: the entry before the first one that
 is kept (index 0 and term 0 if nothing was dropped). It needs indexes and terms only, so it never sees a
@@ -100,7 +100,7 @@ class RecentFrames:
 
 
 class LogView(Protocol):
-    """Admission's view of the journal."""
+    """Admission's view of the raft_log."""
 
     @property
     def last_index(self) -> int: ...
@@ -113,7 +113,7 @@ class LogView(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Admitted:
+class Accepted:
     """The message may be delivered in this form."""
 
     previous_index: int
@@ -129,20 +129,20 @@ class Admitted:
 
 
 @dataclass(frozen=True, slots=True)
-class Refused:
+class Rejected:
     """The previous entry is not here: the leader should go on from `hint`."""
 
     hint: int
 
 
-def admit(
+def check_append(
     log: LogView,
     commit_index: int,
     previous_index: int,
     previous_term: int,
     leader_commit: int,
     frames: Sequence[Frame],
-) -> Admitted | Refused:
+) -> Accepted | Rejected:
     """Decide about an append of the current term's leader.
 
     Everything committed here is in that leader's log too (leader completeness). So of a message that begins
@@ -160,16 +160,16 @@ def admit(
         previous_index, previous_term, frames = commit_index, _present(log, commit_index), kept
         verified = max(verified, commit_index)
     elif previous_index > log.last_index:
-        return Refused(max(log.last_index, commit_index) + 1)
+        return Rejected(max(log.last_index, commit_index) + 1)
     elif not matches(log, previous_index, previous_term):
-        return Refused(max(log.first_index_of_term_at(previous_index), commit_index + 1))
+        return Rejected(max(log.first_index_of_term_at(previous_index), commit_index + 1))
     known_count = _count_known(log, frames)
     if known_count:
         previous_index, previous_term = frames[known_count - 1].index, frames[known_count - 1].term
         frames = frames[known_count:]
     conflict = frames[0].index if frames and frames[0].index <= log.last_index else None
     assert conflict is None or conflict > commit_index, f"would truncate committed entry {conflict}"
-    return Admitted(previous_index, previous_term, frames, conflict, min(leader_commit, verified))
+    return Accepted(previous_index, previous_term, frames, conflict, min(leader_commit, verified))
 
 
 def matches(log: LogView, previous_index: int, previous_term: int) -> bool:
@@ -210,7 +210,7 @@ class Draft:
     rolls: bool = False  # it starts a segment, even if the active one has room
 
 
-class Journal:
+class RaftLog:
     """See the module.
 
     - Memory changes only after the file has: every entry that can be read here is in the file, and durable
@@ -233,7 +233,7 @@ class Journal:
         for index in self.log.indexes_of_kind(base, layout.KIND_MEMBERSHIP):
             self.members.appended(index, bytes(self.log.read(index).payload()))
 
-    def begin_anew(self, base: int, membership: bytes) -> None:
+    def reset(self, base: int, membership: bytes) -> None:
         """The log or its state was replaced: that configuration holds before entry `base`."""
         self._recent.clear()
         self._follow_log()

@@ -19,7 +19,7 @@ from functools import partial
 from quorumlog.proto.entry_pb2 import Member
 from quorumlog.raft.base.errors import Dropped, MembershipRefused
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.log import Draft
 from quorumlog.raft.membership import MEMBERS_MAX, Configuration, encode, with_directory
@@ -35,22 +35,22 @@ class MemberChanges:
 
     def __init__(
         self,
-        site: Site,
+        context: ReplicaContext,
         leader: Leader,
         transfer: Transfer,
         proposer: Proposer,
         appended: Callable[[], None],
     ) -> None:
         """`appended`: a new configuration holds from now on."""
-        self._node_id = site.config.node_id
-        self._engine = site.engine
-        self._journal = site.journal
-        self._alarms = site.alarms
-        self._durability = site.durability
-        self._identities = site.peers.identities  # of this node and of all peers with a session
-        self._answers_within_s = site.config.election_timeout_s_max  # a peer that answered so lately is there
-        self._clock = site.host.clock
-        self._wake = site.wake
+        self._node_id = context.config.node_id
+        self._engine = context.engine
+        self._raft_log = context.raft_log
+        self._alarms = context.alarms
+        self._durability = context.durability
+        self._identities = context.peers.identities  # of this node and of all peers with a session
+        self._responsive_s = context.config.election_timeout_s_max  # a peer that answered so lately is there
+        self._clock = context.host.clock
+        self._wake = context.wake
         self._leader = leader
         self._transfer = transfer
         self._proposer = proposer
@@ -59,7 +59,7 @@ class MemberChanges:
 
     @property
     def _current(self) -> Configuration:
-        return self._journal.members.current
+        return self._raft_log.members.current
 
     @property
     def is_pending(self) -> bool:
@@ -69,15 +69,15 @@ class MemberChanges:
     @property
     def is_settling(self) -> bool:
         """Is a change that this leader made by itself on its way?"""
-        return self._engine.leads and self.is_pending and self._is_own
+        return self._engine.is_leader and self.is_pending and self._is_own
 
     @property
-    def is_listening(self) -> bool:
+    def awaits_first_replies(self) -> bool:
         """Does a new leader not know yet which peers answer it? It would refuse a removal for want of a
         reply.
         """
-        return self._engine.leads and self._leader.awaits_first_word(
-            self._current.voters, self._answers_within_s
+        return self._engine.is_leader and self._leader.awaits_first_reply(
+            self._current.voters, self._responsive_s
         )
 
     def add(
@@ -111,7 +111,7 @@ class MemberChanges:
         if node_id == self._node_id:
             raise MembershipRefused(f"{node_id} leads: it has to hand over before it is removed")
         voters = self._current.voters - {node_id}
-        alive = {name for name in voters if self._answers(name)}
+        alive = {name for name in voters if self._is_responsive(name)}
         if 2 * len(alive) <= len(voters):
             raise MembershipRefused(
                 f"without {node_id} only {len(alive)} of {len(voters)} voters would answer: no majority"
@@ -136,7 +136,7 @@ class MemberChanges:
 
     def check_stop(self, node_id: str) -> tuple[bool, str]:
         """Would the cluster go on without this node, and why (not)? Raises NotLeader."""
-        if not self._engine.has_taken_over:
+        if not self._engine.is_leader_ready:
             raise self._transfer.not_leader()
         voters = self._current.voters
         if node_id not in self._current.members:
@@ -185,23 +185,23 @@ class MemberChanges:
         """Does it keep up, have all segments, and know that it is a learner, so that it votes?"""
         if self._leader.progress[learner].lacks_files:
             return False
-        return self._leader.is_level(learner) and self._leader.holds(learner, self._current.index)
+        return self._leader.is_caught_up(learner) and self._leader.holds(learner, self._current.index)
 
-    def _answers(self, node_id: str) -> bool:
-        return node_id == self._node_id or self._leader.answers(node_id, self._answers_within_s)
+    def _is_responsive(self, node_id: str) -> bool:
+        return node_id == self._node_id or self._leader.is_responsive(node_id, self._responsive_s)
 
     def _keeps_up(self, node_id: str) -> bool:
         if node_id == self._node_id:
             return True
-        is_level = self._answers(node_id) and self._leader.is_level(node_id)
-        return is_level and not self._leader.progress[node_id].lacks_files
+        is_caught_up = self._is_responsive(node_id) and self._leader.is_caught_up(node_id)
+        return is_caught_up and not self._leader.progress[node_id].lacks_files
 
     def _begin(self, timeout_s: float, resolve: Callable[[Outcome], None]) -> PendingProposal:
-        if not self._engine.leads:
+        if not self._engine.is_leader:
             raise self._transfer.not_leader()
-        if not self._engine.has_taken_over:
+        if not self._engine.is_leader_ready:
             raise MembershipRefused("this leader has not committed its first entry yet: try again")
-        if self._transfer.is_under_way:
+        if self._transfer.in_progress:
             raise MembershipRefused("leadership is being handed over")
         self._wake()
         return self._proposer.proposals.watch(self._clock() + timeout_s, resolve)
@@ -221,8 +221,8 @@ class MemberChanges:
         )
         assert changed <= 1, "more than one voter would change at once"
         payload = encode(members.values(), self._current.next_number)
-        rolls = self._journal.next_rolls(len(payload))
-        index, term = self._journal.last_index + 1, self._engine.term
+        rolls = self._raft_log.next_rolls(len(payload))
+        index, term = self._raft_log.last_index + 1, self._engine.term
         landed = partial(self._landed, pending, index, term)
         has_room = self._alarms.ensure_space(len(payload), 1, rolls=rolls)
         if not (

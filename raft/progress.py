@@ -93,7 +93,7 @@ class Progress:
         self.clock_read_at = -math.inf
         self.voter = False  # in this session: is its directory one that votes?
         self.lacks_files = False  # are older segments or archive files on their way to it?
-        self.level = math.inf  # match must come so far to show that it keeps up; inf: not known yet
+        self.catch_up_target = math.inf  # match must come so far to show that it keeps up; inf: not known yet
         self.snapshot: SnapshotProgress | None = None  # in state snapshot, if it can be read
         self._awaiting_probe = False
         self._in_flight: deque[tuple[int, int]] = deque()  # (last index of a message, bytes)

@@ -1,7 +1,7 @@
 """ProposalSet: commands that wait to become entries, and entries that wait for their commit. No I/O.
 
 Group commit: the commands that come during one round go out together as the next entry. If nothing is under
-way a command goes at once. If much waits (HASTE_BYTES) it does not wait for the round either, up to
+way a command goes at once. If much waits (PIPELINE_BYTES) it does not wait for the round either, up to
 IN_FLIGHT_BYTES_MAX: small commands share entries, large ones are pipelined.
 
 Every command has exactly one outcome: Committed, NotProposed (surely not applied) or OutcomeUnknown.
@@ -27,14 +27,14 @@ from quorumlog.raft.base.fair_queue import FairQueue
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.base.stages import UNTIMED, EntryTimes
 from quorumlog.raft.cluster_clock import ClusterClock
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.log import Draft
 from quorumlog.raft.transfer import Transfer
 from quorumlog.storage import format as layout
 from quorumlog.storage.frame import Frame
 
 GROUP_BYTES_MAX: Final = 256 << 10  # enough that another command would not make the entry cheaper
-HASTE_BYTES: Final = 64 << 10  # a producer's full batch, and less, is an entry worth a round of its own
+PIPELINE_BYTES: Final = 64 << 10  # a producer's full batch, and less, is an entry worth a round of its own
 ENTRY_BYTES_MAX: Final = 16 << 20  # bound of an entry; a single command is at most half of it
 IN_FLIGHT_BYTES_MAX: Final = 16 << 20  # proposed and not committed
 QUEUE_BYTES_MAX: Final = 64 << 20  # waiting; beyond it callers get Busy
@@ -143,7 +143,7 @@ class ProposalSet:
         """Take the commands that should become one entry now; none: nothing waits, or waiting is better."""
         if not self._queue.count or self._in_flight_bytes >= IN_FLIGHT_BYTES_MAX:
             return []
-        if self._in_flight and self._queue.size < HASTE_BYTES:
+        if self._in_flight and self._queue.size < PIPELINE_BYTES:
             return []
         group: list[PendingProposal] = []
         size = 0
@@ -242,19 +242,19 @@ class ProposalSet:
 class Proposer:
     """See the module. `proposals`: the commands on their way."""
 
-    def __init__(self, site: Site, transfer: Transfer, cluster_clock: ClusterClock) -> None:
+    def __init__(self, context: ReplicaContext, transfer: Transfer, cluster_clock: ClusterClock) -> None:
         self.proposals = ProposalSet()
         self.is_stopping = False  # new commands are refused; those under way go on
-        self._engine = site.engine
-        self._journal = site.journal
-        self._machine = site.machine
-        self._peers = site.peers
-        self._alarms = site.alarms
-        self._stages = site.stages
-        self._durability = site.durability
-        self._clock = site.host.clock
+        self._engine = context.engine
+        self._raft_log = context.raft_log
+        self._machine = context.machine
+        self._peers = context.peers
+        self._alarms = context.alarms
+        self._stages = context.stages
+        self._durability = context.durability
+        self._clock = context.host.clock
         self._cluster_clock = cluster_clock
-        self._wake = site.host.wake
+        self._wake = context.host.wake
         self._transfer = transfer
 
     def propose(
@@ -263,7 +263,7 @@ class Proposer:
         """Queue a command; `resolve` is called once, with its outcome. Raises NotProposed."""
         if self.is_stopping:
             raise Stopping("this node is stopping")
-        if not self._engine.leads:
+        if not self._engine.is_leader:
             raise self._transfer.not_leader()
         now = self._clock()
         pending = self.proposals.offer(proposal, now + timeout_s, resolve)
@@ -276,13 +276,13 @@ class Proposer:
         proposals = self.proposals
         if not proposals.queued_count:
             return
-        if self._transfer.is_under_way:
+        if self._transfer.in_progress:
             return  # the target has to reach the end of this log
-        if not self._engine.has_taken_over and not (
+        if not self._engine.is_leader_ready and not (
             self._machine.feature_level and self._cluster_clock.has_agreed
         ):
             return  # an earlier leader's entry may still decide the feature level; replies bring the time
-        while proposals.queued_count and self._engine.leads and (group := proposals.next_group()):
+        while proposals.queued_count and self._engine.is_leader and (group := proposals.next_group()):
             level = self._machine.feature_level or self._peers.common_feature_level
             if not (group := _refuse_above(level, group)):
                 continue
@@ -302,7 +302,7 @@ class Proposer:
 
     def append(self, draft: Draft, group: Sequence[PendingProposal]) -> Frame | None:
         """Append the entry of a group of proposals. None: the disk is full, and they were refused."""
-        index, term, now = self._journal.last_index + 1, self._engine.term, self._clock()
+        index, term, now = self._raft_log.last_index + 1, self._engine.term, self._clock()
         frame = self._engine.append(draft, partial(self._landed, index, term, now))
         if frame is None:
             _refuse_for_space(group, self._alarms, keeps_urgent=False)
@@ -312,7 +312,7 @@ class Proposer:
         return frame
 
     def _has_room(self, draft: Draft, ensure: Callable[..., bool]) -> bool:
-        return ensure(draft.size, 1, rolls=draft.rolls or self._journal.next_rolls(draft.size))
+        return ensure(draft.size, 1, rolls=draft.rolls or self._raft_log.next_rolls(draft.size))
 
     def _draft_of(self, group: Sequence[PendingProposal], level: int) -> Draft:
         proposals = [pending.proposal for pending in group]

@@ -16,7 +16,7 @@ from typing import Final
 
 from quorumlog.proto.peer_pb2 import PeerMessage, ReadIndex, ReadIndexReply
 from quorumlog.raft.base.errors import Busy, NotConfirmed, RaftError
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 
 WAITING_MAX: Final = 100_000
@@ -60,14 +60,14 @@ class LeaderRequest:
 class Reads:
     """The reads of one node. At most one round, or one request to the leader, is under way."""
 
-    def __init__(self, site: Site, leader: Leader) -> None:
-        self._engine = site.engine
-        self._members = site.members
-        self._network = site.host.network
-        self._sessions = site.peers.sessions
-        self._clock = site.host.clock
-        self._wake = site.wake
-        self._peers_wait_s = 2 * site.config.election_timeout_s_max
+    def __init__(self, context: ReplicaContext, leader: Leader) -> None:
+        self._engine = context.engine
+        self._members = context.members
+        self._network = context.host.network
+        self._sessions = context.peers.sessions
+        self._clock = context.host.clock
+        self._wake = context.wake
+        self._peers_wait_s = 2 * context.config.election_timeout_s_max
         self._leader = leader
         self._waiting: list[Read] = []
         self._round: Round | None = None
@@ -98,7 +98,7 @@ class Reads:
     def advance(self, now: float) -> bool:
         """Finish and begin rounds and requests. True: peers must answer the next messages."""
         self.tick(now)
-        if not self._engine.leads:
+        if not self._engine.is_leader:
             self._ask_leader()
             return False
         self._finish_round()
@@ -112,7 +112,7 @@ class Reads:
     @property
     def _may_confirm(self) -> bool:
         """A new leader does not know yet which entries were acknowledged before it."""
-        return self._engine.has_taken_over
+        return self._engine.is_leader_ready
 
     def leadership_changed(self) -> None:
         """The round or request under way proves nothing any more: its reads begin again."""
@@ -132,7 +132,7 @@ class Reads:
                 reply = ReadIndexReply(request=request, index=index)
                 self._network.send(peer_id, PeerMessage(term=term, read_index_reply=reply))
 
-        if not self._engine.leads:
+        if not self._engine.is_leader:
             answer(NotConfirmed("this node does not lead"))
             return
         try:

@@ -77,7 +77,7 @@ class ReplicatedLog(Protocol):
         """
 
     def may_start_at(self, base: int) -> bool:
-        """May the leader propose now that the log starts with segment `base`? See upkeep/retention.py."""
+        """May the leader propose now that the log starts with segment `base`? See maintenance/retention.py."""
 
     # Leadership and members
 

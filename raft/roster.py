@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.maintenance.confirmations import Confirmations
 from quorumlog.raft.membership import Configuration
@@ -15,16 +15,16 @@ logger = logging.getLogger(__name__)
 class Roster:
     """See the module."""
 
-    def __init__(self, site: Site, leader: Leader, confirmations: Confirmations) -> None:
-        self._node_id = site.config.node_id
-        self._members = site.members
-        self._engine = site.engine
-        self._states = site.states
-        self._network = site.host.network
+    def __init__(self, context: ReplicaContext, leader: Leader, confirmations: Confirmations) -> None:
+        self._node_id = context.config.node_id
+        self._members = context.members
+        self._engine = context.engine
+        self._snapshot_loader = context.snapshot_loader
+        self._network = context.host.network
         self._leader = leader
         self._confirmations = confirmations
         self._current: Configuration | None = None  # the one that is in effect
-        self._own_address = site.config.members.get(self._node_id, "")  # as configured
+        self._own_address = context.config.members.get(self._node_id, "")  # as configured
         self._known_address = self._own_address  # as the members have it
 
     def follow(self) -> None:
@@ -34,11 +34,11 @@ class Roster:
             return
         self._current = current
         me = self._node_id
-        assert not self._engine.leads or self._members.is_voter(me), "a leader that is no voter"
+        assert not self._engine.is_leader or self._members.is_voter(me), "a leader that is no voter"
         self._engine.set_voters(sorted(current.voters - {me}))
-        if self._engine.leads:
+        if self._engine.is_leader:
             self._leader.set_peers([name for name in current.members if name != me])
-        self.tell_network()
+        self.update_network()
         self._check_own_address(current)
 
     def _check_own_address(self, current: Configuration) -> None:
@@ -54,7 +54,7 @@ class Roster:
             advice = f"run `quorumlog cluster set-address {me} {own}`"
             logger.warning("the peer address is %s, but the cluster has %s: %s", own, known, advice)
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """The log or its state was replaced: the addresses may change though the members do not."""
         self._current = None
 
@@ -64,12 +64,12 @@ class Roster:
         members.forget_before(index)
         if members.current.index == index:  # not one that is replayed, and outdated
             self._confirmations.keep_members(members.current.members)
-        self.tell_network()
+        self.update_network()
 
-    def tell_network(self) -> None:
+    def update_network(self) -> None:
         """Tell the network which peers to dial. It also ends sessions that are refused now."""
         me, current = self._node_id, self._members.current
-        if self._states.is_lost:  # any node that may have a state
+        if self._snapshot_loader.is_lost:  # any node that may have a state
             known = self._members.addresses
             self._network.set_peers({name: known[name] for name in sorted(set(known) - {me})}, ())
             return

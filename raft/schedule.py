@@ -4,7 +4,7 @@ Schedule: when a replica's tick is due, and which of its parts then look for wor
 
 Nothing is polled. Each deadline follows from the state of its part, and any event may bring one forward, so
 a shell asks after each event. Most events concern replication alone. So a tick does all of that, and looks at
-the other parts at most every LOOK_S.
+the other parts at most every POLL_S.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def tick_due(parts: Iterable[Part], now: float) -> None:
             part.tick(now)
 
 
-LOOK_S: Final = 0.01
+POLL_S: Final = 0.01
 
 
 class Schedule:
@@ -44,15 +44,15 @@ class Schedule:
 
     - `replication`: of the work that each tick does, whatever it was called for.
     - `parts`: a tick that looks at them calls those that are due.
-    - `on_look`: called after each look.
+    - `on_full_tick`: called after each look.
     """
 
     def __init__(self) -> None:
         self.replication: dict[str, Callable[[], float]] = {}
         self.parts: dict[str, Part] = {}
-        self.on_look: list[Callable[[], None]] = []
-        self._look_at = 0.0
-        self._is_busy = False  # ticks come faster than LOOK_S: the next look asks the parts for deadlines
+        self.on_full_tick: list[Callable[[], None]] = []
+        self._poll_at = 0.0
+        self._is_busy = False  # ticks come faster than POLL_S: the next look asks the parts for deadlines
         self._announced_at = math.inf  # the deadline that was returned last
 
     def deadline(self, only: Sequence[str] = ()) -> float:
@@ -60,9 +60,9 @@ class Schedule:
         if only:
             return min(self.parts[name].deadline() for name in only)
         deadline = min([deadline() for deadline in self.replication.values()])
-        if deadline > self._look_at:  # else the parts cannot bring it forward
+        if deadline > self._poll_at:  # else the parts cannot bring it forward
             rest = 0.0 if self._is_busy else min([part.deadline() for part in self.parts.values()])
-            deadline = min(deadline, max(rest, self._look_at))
+            deadline = min(deadline, max(rest, self._poll_at))
         self._announced_at = deadline
         return deadline
 
@@ -70,22 +70,22 @@ class Schedule:
         """Return how late a tick comes that begins now."""
         return now - self._announced_at
 
-    def look_soon(self) -> None:
+    def request_full_tick(self) -> None:
         """The next tick looks at every part."""
-        self._look_at = 0.0
+        self._poll_at = 0.0
 
     def begin_tick(self, now: float) -> bool:
         """Return whether this tick looks at every part."""
-        self._is_busy = now < self._look_at
+        self._is_busy = now < self._poll_at
         return not self._is_busy
 
     def tick_parts(self, names: Sequence[str], now: float) -> None:
         """Call those of them that are due."""
         tick_due([self.parts[name] for name in names], now)
 
-    def end_look(self, names: Sequence[str], now: float) -> None:
+    def end_full_tick(self, names: Sequence[str], now: float) -> None:
         """Call those of the last parts that are due, and tell of the look."""
-        self._look_at = now + LOOK_S  # before: a part may ask for another look
+        self._poll_at = now + POLL_S  # before: a part may ask for another look
         self.tick_parts(names, now)
-        for listener in self.on_look:
+        for listener in self.on_full_tick:
             listener()

@@ -2,7 +2,7 @@
 
 A state file goes out in pieces, one in flight. With every heartbeat the leader asks the follower how far it
 has come. It is the state of the first kept segment. But a learner that has nothing yet gets the newest one,
-if the log is long, and the segments before it as files (Completer). Never a voter: one that lacks
+if the log is long, and the segments before it as files (Backfiller). Never a voter: one that lacks
 old segments could become the leader, and have others give up theirs.
 
 SnapshotReceiver: the follower's half of a snapshot.
@@ -36,7 +36,7 @@ from typing import Final
 from quorumlog.proto.checksum import Buffer, crc32c
 from quorumlog.proto.peer_pb2 import InstallSnapshot, PeerMessage, SnapshotReply
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.progress import Progress, SnapshotProgress, State
 from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed
 from quorumlog.storage.frame import BadFrame
@@ -46,22 +46,22 @@ from quorumlog.storage.segment_header import SegmentHeader
 logger = logging.getLogger(__name__)
 
 
-PIECE_BYTES: Final = 256 << 10
+CHUNK_BYTES: Final = 256 << 10
 
 
 class SnapshotSender:
     """Sends the state to peers that lack entries before the log's start. Each one's Progress says how far."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, context: ReplicaContext) -> None:
         self.begun = 0  # transfers since the node started
-        self._engine = site.engine
-        self._log = site.log
-        self._network = site.host.network
-        self._alarms = site.alarms
-        self._members = site.members
-        self._long_bytes = site.config.replay_bytes
+        self._engine = context.engine
+        self._log = context.log
+        self._network = context.host.network
+        self._alarms = context.alarms
+        self._members = context.members
+        self._long_bytes = context.config.replay_bytes
 
-    def needs_state(self, peer_id: str, progress: Progress) -> bool:
+    def needs_snapshot(self, peer_id: str, progress: Progress) -> bool:
         """Does the peer lack entries that are not kept, or all entries of a long log?"""
         first = self._log.first_index
         return progress.next < first or (progress.next == 1 and self._base_for(peer_id, progress) > first)
@@ -88,7 +88,7 @@ class SnapshotSender:
                 snapshot.heartbeat()
                 self._send(peer_id, snapshot, 0, b"")
             elif (position := snapshot.wanted) is not None:
-                piece = snapshot.source.read(position, PIECE_BYTES)
+                piece = snapshot.source.read(position, CHUNK_BYTES)
                 snapshot.sent()
                 self._send(peer_id, snapshot, position, piece)
         except Damaged as error:
@@ -127,8 +127,8 @@ class SnapshotSender:
         self._network.send(peer_id, PeerMessage(term=self._engine.term, install_snapshot=message), attachment)
 
 
-LOOK_S: Final = 0.1  # how often to retry an install for which the disk had no room
-STATE_BYTES_MAX: Final = 512 << 20  # above a snapshot with the group and producer tables full
+POLL_S: Final = 0.1  # how often to retry an install for which the disk had no room
+SNAPSHOT_BYTES_MAX: Final = 512 << 20  # above a snapshot with the group and producer tables full
 
 
 @dataclass(slots=True)
@@ -164,38 +164,38 @@ class SnapshotReceiver:
 
     def __init__(
         self,
-        site: Site,
+        context: ReplicaContext,
         *,
         is_idle: Callable[[], bool],
         adopt: Callable[[int, Callable[[], None]], None],
         installed: Callable[[], None],
-        found_state: Callable[[], None],
+        found_snapshot: Callable[[], None],
     ) -> None:
         """`is_idle`: is nothing being written?
 
         `adopt`: the log starts over at that index, with the state that was loaded. `installed`: entries may
         come.
-        `found_state`: a log whose states were lost has one again, and its entries still.
+        `found_snapshot`: a log whose states were lost has one again, and its entries still.
         """
         self.installs = 0  # finished since the node started
-        self._engine = site.engine
-        self._journal = site.journal
-        self._log = site.log
-        self._network = site.host.network
-        self._worker = site.host.seal_worker
-        self._alarms = site.alarms
-        self._hard_state = site.hard_state
-        self._states = site.states
-        self._load = site.machine.load
+        self._engine = context.engine
+        self._raft_log = context.raft_log
+        self._log = context.log
+        self._network = context.host.network
+        self._worker = context.host.seal_worker
+        self._alarms = context.alarms
+        self._hard_state = context.hard_state
+        self._snapshot_loader = context.snapshot_loader
+        self._load = context.machine.load
         self._is_idle = is_idle
         self._adopt = adopt
         self._installed = installed
-        self._found_state = found_state
+        self._found_snapshot = found_snapshot
         self._incoming: Incoming | None = None
         self._installation: Installation | None = None
         self._restore: Callable[[], None] | None = None  # of the state that is being installed
-        self._waits_for_room = False  # to finish an install that has replaced the log
-        self._look_at = 0.0
+        self._waits_for_space = False  # to finish an install that has replaced the log
+        self._poll_at = 0.0
 
     @property
     def is_installing(self) -> bool:
@@ -210,7 +210,7 @@ class SnapshotReceiver:
             assert self._incoming is not None
             is_the_same = self._incoming.header == told.header
             self._reply(peer_id, message.base, told.size if is_the_same else 0)
-        elif self._is_needless(message):
+        elif self._is_redundant(message):
             self._incoming = None
             self._reply(peer_id, message.base, 0, installed=True)
         else:
@@ -218,20 +218,20 @@ class SnapshotReceiver:
             # Answered first: the install may be over before this call returns.
             self._reply(peer_id, message.base, len(incoming.data))
             if len(incoming.data) == incoming.size and self._is_idle():
-                if self._states.is_lost and self._log.holds_segment(incoming.header):
+                if self._snapshot_loader.is_lost and self._log.holds_segment(incoming.header):
                     self._keep_log(incoming)
                 else:
                     self._begin(incoming)
 
     def deadline(self) -> float:
         """Return when to look again whether an install can go on."""
-        return self._look_at if self.is_installing else math.inf
+        return self._poll_at if self.is_installing else math.inf
 
     def tick(self, now: float) -> None:
         """Finish an install that had no room."""
-        self._look_at = now + LOOK_S
-        if self._waits_for_room:
-            self._waits_for_room = False
+        self._poll_at = now + POLL_S
+        if self._waits_for_space:
+            self._waits_for_space = False
             self._finish()
 
     def _keep_log(self, incoming: Incoming) -> None:
@@ -249,15 +249,15 @@ class SnapshotReceiver:
             fail(error)
         self._incoming = None
         logger.warning("entries before %d are kept nowhere: this log begins there, too", base)
-        self._found_state()
+        self._found_snapshot()
         self._reply(incoming.leader_id, base, incoming.size, installed=True)
 
-    def _is_needless(self, message: InstallSnapshot) -> bool:
-        if self._states.is_lost:
+    def _is_redundant(self, message: InstallSnapshot) -> bool:
+        if self._snapshot_loader.is_lost:
             return message.base < self._log.first_index  # of no use: this log begins later
         if message.base - 1 <= self._engine.commit_index:
             return True
-        return self._journal.term_at(message.base - 1) == message.previous_term
+        return self._raft_log.term_at(message.base - 1) == message.previous_term
 
     def _collect(self, told: Incoming, position: int, piece: Buffer) -> Incoming:
         """Add the piece if it is the next one. Any other was added before, or will come again."""
@@ -321,11 +321,11 @@ class SnapshotReceiver:
         assert incoming is not None
         if isinstance(error, NoSpace):
             self._alarms.disk_full(error)
-            self._waits_for_room = True
+            self._waits_for_space = True
             return
         if error is not None:
             fail(error)
-        self._alarms.has_room()
+        self._alarms.space_available()
         self._log.end_install(installation)
         self._installation = self._incoming = None
         self.installs += 1
@@ -341,8 +341,8 @@ class SnapshotReceiver:
 
 def _incoming_of(peer_id: str, session: int, term: int, message: InstallSnapshot) -> Incoming:
     """Return the state that a message announces, without data. Raises BadFrame."""
-    if message.size > STATE_BYTES_MAX:
-        raise BadFrame(0, "size of the state", STATE_BYTES_MAX, message.size)
+    if message.size > SNAPSHOT_BYTES_MAX:
+        raise BadFrame(0, "size of the state", SNAPSHOT_BYTES_MAX, message.size)
     if not 0 < message.previous_base < message.base:
         raise BadFrame(0, "base of the segment before", message.base - 1, message.previous_base)
     header = SegmentHeader(

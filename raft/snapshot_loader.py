@@ -1,4 +1,4 @@
-"""StateSearch: finds the state that a replica begins with, and decides what to do if its own states are lost.
+"""SnapshotLoader: finds the state that a replica begins with, and decides what to do if its own states are lost.
 
 A log that retention has shortened is of use only with a state: topics, producers and members as of its first
 entry. A node that has lost all of them still has its term, its vote and its entries, and each peer has the
@@ -21,7 +21,7 @@ import logging
 from typing import Final
 
 from quorumlog.raft.base.machine import Machine
-from quorumlog.raft.log import Journal
+from quorumlog.raft.log import RaftLog
 from quorumlog.storage.errors import Damaged, StateLost
 from quorumlog.storage.format import KIND_MEMBERSHIP
 
@@ -31,19 +31,19 @@ WHY_NOT_VOTING: Final = "its state files are lost: it takes part again when a pe
 SEARCHED_SEGMENTS: Final = 2  # for members, from the log's end: all of a long log takes minutes
 
 
-class StateSearch:
+class SnapshotLoader:
     """Looks for a state in the log's directory: when the node starts, and after each repair.
 
     - `base`: the machine's state is as of the entry before; the log's first entry while there is no state.
     - `is_lost`: there is no state to begin with.
     """
 
-    def __init__(self, node_id: str, journal: Journal, machine: Machine) -> None:
-        self.base = journal.first_index
+    def __init__(self, node_id: str, raft_log: RaftLog, machine: Machine) -> None:
+        self.base = raft_log.first_index
         self._node_id = node_id
-        self._journal = journal
-        self._log = journal.log
-        self._members = journal.members
+        self._raft_log = raft_log
+        self._log = raft_log.log
+        self._members = raft_log.members
         self._machine = machine
         self._lost: StateLost | None = None  # by the last look
         self.is_lost = False
@@ -56,7 +56,7 @@ class StateSearch:
             return
         self.base, state = found
         self._machine.restore(self.base, state)
-        self._journal.find_members(self.base, self._machine.membership)
+        self._raft_log.find_members(self.base, self._machine.membership)
 
     def look(self) -> tuple[int, bytes | None] | None:
         """Return the newest state and its base, as Log.load_state does; None: all are lost."""

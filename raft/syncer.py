@@ -10,7 +10,7 @@ from typing import Final
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.base.histogram import Histogram
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.log import PendingSync
 
@@ -28,14 +28,14 @@ class Syncer:
     The same worker prepares the next segment's files, so that starting it costs the loop little.
     """
 
-    def __init__(self, site: Site, on_durable: Callable[[], bool]) -> None:
+    def __init__(self, context: ReplicaContext, on_durable: Callable[[], bool]) -> None:
         self.histogram = Histogram()  # of the syncs themselves, without the way to and from the worker
         self.last_s = 0.0  # the duration of the last sync, including its wait for the worker
-        self._log = site.log
-        self._journal = site.journal
-        self._durability = site.durability
-        self._worker = site.host.sync_worker
-        self._clock = site.host.clock
+        self._log = context.log
+        self._raft_log = context.raft_log
+        self._durability = context.durability
+        self._worker = context.host.sync_worker
+        self._clock = context.host.clock
         self._on_durable = on_durable
         self._ticket: PendingSync | None = None
         self._began = self._clock()
@@ -77,7 +77,7 @@ class Syncer:
         """Return when the next sync is due; math.inf: there is nothing to sync, or one is under way."""
         if self._ticket is not None:
             return math.inf
-        if self._log.durable_index >= self._journal.last_index:
+        if self._log.durable_index >= self._raft_log.last_index:
             return self._began + IDLE_S if self._mark_is_behind else math.inf
         policy = self._durability.policy
         if policy == entry_pb2.SYNC_OS and self._durability.wanted_index <= self._log.durable_index:
@@ -101,7 +101,7 @@ class Syncer:
         if log.wants_next and not self._preparing:
             self._preparing = True
             self._worker.submit(log.prepare_next, self._prepared)
-        if log.durable_index < self._journal.last_index:
+        if log.durable_index < self._raft_log.last_index:
             self.start()
         self.histogram.add(self._took_s)
         return self._on_durable()

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from quorumlog.proto.peer_pb2 import PeerMessage, TimeoutNow
 from quorumlog.raft.base.errors import NotLeader, RaftError, TransferFailed
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 
 logger = logging.getLogger(__name__)
@@ -36,22 +36,22 @@ class Attempt:
 class Transfer:
     """At most one attempt at a time; each is resolved once, with the new leader's id or TransferFailed."""
 
-    def __init__(self, site: Site, leader: Leader) -> None:
-        self.stands_in_term = 0  # this node stands, in that term, because a leader told it to
-        self.is_under_way = False  # then nothing may be proposed: the target has to reach the end of this log
-        self._node_id = site.config.node_id
-        self._engine = site.engine
-        self._journal = site.journal
-        self._members = site.members
-        self._network = site.host.network
-        self._clock = site.host.clock
-        self._wake = site.wake
-        self._settles_s = 2 * site.config.election_timeout_s_max  # by then the target has won, or will not
+    def __init__(self, context: ReplicaContext, leader: Leader) -> None:
+        self.campaign_term = 0  # this node stands, in that term, because a leader told it to
+        self.in_progress = False  # then nothing may be proposed: the target has to reach the end of this log
+        self._node_id = context.config.node_id
+        self._engine = context.engine
+        self._raft_log = context.raft_log
+        self._members = context.members
+        self._network = context.host.network
+        self._clock = context.host.clock
+        self._wake = context.wake
+        self._settles_s = 2 * context.config.election_timeout_s_max  # by then the target has won, or will not
         self._leader = leader
         self._attempt: Attempt | None = None
 
     @property
-    def heir(self) -> str | None:
+    def successor(self) -> str | None:
         """The node that was told to stand, until it is heard to lead."""
         return self._attempt.target if self._attempt is not None and self._attempt.told else None
 
@@ -59,7 +59,7 @@ class Transfer:
         """Return the error for a caller that needs the leader; it names the node to ask, if one is known."""
         leader = self._engine.leader_id
         if leader in (None, self._node_id):
-            leader = self.heir  # it most likely leads in a moment: callers need not search
+            leader = self.successor  # it most likely leads in a moment: callers need not search
         return NotLeader(leader, None, self._engine.term)
 
     def begin(self, target: str | None, timeout_s: float, resolve: Callable[[TransferOutcome], None]) -> None:
@@ -67,9 +67,9 @@ class Transfer:
 
         The outcome is the new leader's id, or TransferFailed. Raises NotLeader, TransferFailed.
         """
-        if not self._engine.leads:
+        if not self._engine.is_leader:
             raise self.not_leader()
-        if not self._engine.has_taken_over or self._members.current.index > self._engine.commit_index:
+        if not self._engine.is_leader_ready or self._members.current.index > self._engine.commit_index:
             raise TransferFailed("this leader has not committed its first entry, or a change of members, yet")
         if self._attempt is not None:
             raise TransferFailed(f"leadership is being handed to {self._attempt.target} already")
@@ -84,7 +84,7 @@ class Transfer:
             raise TransferFailed(f"{name} is not connected to the leader")
         logger.info("term %d: handing leadership to %s", self._engine.term, name)
         self._attempt = Attempt(name, self._engine.term, self._clock() + timeout_s, resolve)
-        self.is_under_way = True
+        self.in_progress = True
         self._wake()
 
     def deadline(self) -> float:
@@ -96,7 +96,7 @@ class Transfer:
         attempt = self._attempt
         if attempt is None:
             return
-        leads = self._engine.leads and self._engine.term == attempt.term
+        leads = self._engine.is_leader and self._engine.term == attempt.term
         if leads and not attempt.told:
             self._tell(attempt, now)
         if now >= attempt.deadline and self._attempt is not None:
@@ -116,14 +116,14 @@ class Transfer:
         """A leader hands over to this node, which may vote."""
         if peer_id == self._engine.leader_id and self._members.is_voter(self._node_id):
             logger.info("term %d: %s hands leadership over to this node", self._engine.term, peer_id)
-            self.stands_in_term = self._engine.term + 1
-            self._engine.stand_now()  # a heartbeat may come with the same packet
+            self.campaign_term = self._engine.term + 1
+            self._engine.campaign_now()  # a heartbeat may come with the same packet
 
     def _tell(self, attempt: Attempt, now: float) -> None:
         progress = self._leader.progress.get(attempt.target)
         if progress is None or not self._leader.counts(attempt.target):
             self._fail(f"the connection with {attempt.target} ended; this node leads on")
-        elif progress.match >= self._journal.last_index:
+        elif progress.match >= self._raft_log.last_index:
             attempt.told = True
             attempt.deadline = min(attempt.deadline, now + self._settles_s)
             self._network.send(attempt.target, PeerMessage(term=self._engine.term, timeout_now=TimeoutNow()))
@@ -132,7 +132,7 @@ class Transfer:
         self._resolve(TransferFailed(reason))
 
     def _resolve(self, outcome: TransferOutcome) -> None:
-        attempt, self._attempt, self.is_under_way = self._attempt, None, False
+        attempt, self._attempt, self.in_progress = self._attempt, None, False
         assert attempt is not None
         attempt.resolve(outcome)
 

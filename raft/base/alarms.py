@@ -16,8 +16,8 @@ from quorumlog.storage.log import Log
 
 logger = logging.getLogger(__name__)
 
-LOOK_S: Final = 1.0
-LOOK_BYTES: Final = 1 << 20  # beside the reserve: with less the alarm would come and go
+POLL_S: Final = 1.0
+FREE_BYTES_MIN: Final = 1 << 20  # beside the reserve: with less the alarm would come and go
 
 
 class Alarm(enum.StrEnum):
@@ -48,7 +48,7 @@ class Alarms:
         self._fenced: Mapping[SealedFile, Damaged] | None = None  # as it was seen last
         self._unsealed: dict[str, Damaged] = {}  # by file name: found by the sender, in files not sealed yet
         self._unsealed_seen: set[str] = set()
-        self._look_at = 0.0
+        self._poll_at = 0.0
         self._lacks_descriptors = False  # why the last write found no room
 
     def ensure_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
@@ -58,7 +58,7 @@ class Alarms:
         except NoSpace as error:
             self.disk_full(error)
             return False
-        self.has_room()
+        self.space_available()
         return True
 
     def ensure_follower_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
@@ -98,7 +98,7 @@ class Alarms:
             return errors.Busy("the leader has no file descriptor left for its log")
         return errors.NoSpace("the leader's disk is full")
 
-    def has_room(self) -> None:
+    def space_available(self) -> None:
         """A write found room on the disk."""
         self._lacks_descriptors = False
         if Alarm.DISK_FULL in self.raised:
@@ -144,24 +144,24 @@ class Alarms:
             return -math.inf
         if any(self._is_sealed(name) for name in self._unsealed):
             return -math.inf
-        return self._look_at if Alarm.DISK_FULL in self.raised else math.inf
+        return self._poll_at if Alarm.DISK_FULL in self.raised else math.inf
 
     def tick(self, now: float) -> None:
         """Raise and clear alarms as things are now."""
-        if Alarm.DISK_FULL in self.raised and now >= self._look_at:
-            self._look_at = now + LOOK_S
-            self._look_for_room()
-        self._look_for_damage()
+        if Alarm.DISK_FULL in self.raised and now >= self._poll_at:
+            self._poll_at = now + POLL_S
+            self._check_space()
+        self._check_corruption()
 
-    def _look_for_room(self) -> None:
+    def _check_space(self) -> None:
         """There may be room again, though no write has asked for it since."""
         try:
-            self._log.check_room(LOOK_BYTES)
+            self._log.check_room(FREE_BYTES_MIN)
         except NoSpace:
             return
-        self.has_room()
+        self.space_available()
 
-    def _look_for_damage(self) -> None:
+    def _check_corruption(self) -> None:
         for name, error in list(self._unsealed.items()):
             if self._is_sealed(name):
                 del self._unsealed[name]

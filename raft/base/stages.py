@@ -72,7 +72,7 @@ class Stages:
         self._measure()
         return self._total
 
-    def start_over(self) -> None:
+    def reset(self) -> None:
         """A leadership begins, or ends."""
         self._appended.clear()
         self.newest = None

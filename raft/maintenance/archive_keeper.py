@@ -16,12 +16,12 @@ from typing import Final
 
 from quorumlog.proto.peer_pb2 import FilesHeld, HoldFiles, PeerMessage
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.storage.archive.archive import archive_file
 
 logger = logging.getLogger(__name__)
 
-LOOK_S: Final = 1.0
+POLL_S: Final = 1.0
 WANTED_S: Final = 30.0  # a leader that wants files to be held says so again and again
 _READ_FILES: Final = 256  # in one job of the worker, which also seals segments
 
@@ -29,31 +29,31 @@ _READ_FILES: Final = 256  # in one job of the worker, which also seals segments
 class ArchiveKeeper:
     """See the module."""
 
-    def __init__(self, site: Site) -> None:
-        self._archive = site.log.archive
-        self._log = site.log
-        self._engine = site.engine
-        self._durability = site.durability
-        self._replay_end = site.log.last_index
-        self._machine = site.machine
-        self._network = site.host.network
-        self._worker = site.host.seal_worker
-        self._clock = site.host.clock
-        self._wake = site.wake
+    def __init__(self, context: ReplicaContext) -> None:
+        self._archive = context.log.archive
+        self._log = context.log
+        self._engine = context.engine
+        self._durability = context.durability
+        self._replay_end = context.log.last_index
+        self._machine = context.machine
+        self._network = context.host.network
+        self._worker = context.host.seal_worker
+        self._clock = context.host.clock
+        self._wake = context.wake
         self._offered: dict[int, float] = {}  # files that a leader wants to name: until when they are fetched
         self._useless_since: dict[int, int] = {}  # by file: the entry that was applied then
         self._is_removing = self._is_reading = False
-        self._look_at = 0.0
-        self._sessions = site.peers.sessions
+        self._poll_at = 0.0
+        self._sessions = context.peers.sessions
         self._unpublished: dict[int, int] = {}  # at any node, by topic id: the entry that the files replace
 
     def deadline(self) -> float:
         """Return when to look again."""
-        return self._look_at
+        return self._poll_at
 
     def tick(self, now: float) -> None:
         """See which files are missing, and which are of no use."""
-        self._look_at = now + LOOK_S
+        self._poll_at = now + POLL_S
         archive = self._archive
         lacking, unlisted, named_index = archive.differences
         if not (named_index or archive.here or self._offered):
@@ -72,7 +72,7 @@ class ArchiveKeeper:
     def on_hold(self, peer_id: str, message: HoldFiles) -> None:
         """A leader wants this node to have some files. Say which of them are here, and fetch the others."""
         self._offered = dict.fromkeys(message.files, self._clock() + WANTED_S)
-        self._look_at = self._clock()
+        self._poll_at = self._clock()
         self._wake()
         held = FilesHeld(files=[file for file in message.files if file in self._archive.here])
         self._network.send(peer_id, PeerMessage(term=self._engine.term, files_held=held))
@@ -94,7 +94,7 @@ class ArchiveKeeper:
             return
         topics, replaces = zip(*sorted(origins), strict=True)
         report = FilesHeld(unpublished_topics=topics, unpublished_replaces=replaces)
-        if self._engine.leads:
+        if self._engine.is_leader:
             self.on_held(report)
         elif (leader_id := self._engine.leader_id) is not None and leader_id in self._sessions:
             self._network.send(leader_id, PeerMessage(term=self._engine.term, files_held=report))

@@ -1,4 +1,4 @@
-"""FileSpreader: brings new archive files to the other nodes before an entry names them.
+"""ArchiveReplicator: brings new archive files to the other nodes before an entry names them.
 
 From that entry on all nodes read the files in place of the log. So most of them must have them by then.
 """
@@ -12,7 +12,7 @@ from typing import Final
 
 from quorumlog.proto.peer_pb2 import FetchSegment, FilesHeld, HoldFiles, PeerMessage
 from quorumlog.raft.base.errors import Busy, NotConfirmed, NotLeader, RaftError
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 
 ASK_S: Final = 0.5
@@ -22,54 +22,54 @@ PATIENCE_S: Final = 10.0
 
 
 @dataclass(slots=True)
-class _Spread:
+class _Replication:
     files: Sequence[int]
     timeout_s: float  # without progress
     deadline: float
     resolve: Callable[[RaftError | None], None]
-    patience_ends: float = math.inf
+    grace_ends: float = math.inf
     holders: set[str] = field(default_factory=set)
     positions: dict[tuple[str, int], float] = field(default_factory=dict)  # the highest, by peer and file
 
 
-class FileSpreader:
+class ArchiveReplicator:
     """See the module. One call at a time."""
 
-    def __init__(self, site: Site, leader: Leader) -> None:
-        self._engine = site.engine
-        self._members = site.members
-        self._sessions = site.peers.sessions
-        self._network = site.host.network
-        self._clock = site.host.clock
-        self._wake = site.wake
+    def __init__(self, context: ReplicaContext, leader: Leader) -> None:
+        self._engine = context.engine
+        self._members = context.members
+        self._sessions = context.peers.sessions
+        self._network = context.host.network
+        self._clock = context.host.clock
+        self._wake = context.wake
         self._leader = leader
-        self._spread: _Spread | None = None
+        self._replication: _Replication | None = None
         self._ask_at = 0.0
 
     def begin(
         self, files: Sequence[int], timeout_s: float, resolve: Callable[[RaftError | None], None]
     ) -> None:
         """Resolve when a majority has the files, or after `timeout_s` without progress. Raises Busy."""
-        if self._spread is not None:
+        if self._replication is not None:
             raise Busy("other archive files are on their way to the nodes")
-        self._spread = _Spread(files, timeout_s, self._clock() + timeout_s, resolve)
-        self._look_now()
+        self._replication = _Replication(files, timeout_s, self._clock() + timeout_s, resolve)
+        self._poll_now()
 
     def deadline(self) -> float:
         """Return when to ask the others again."""
-        return self._ask_at if self._spread is not None else math.inf
+        return self._ask_at if self._replication is not None else math.inf
 
     def tick(self, now: float) -> None:
         """Ask the others; end when they have the files, or the time is up."""
-        spread = self._spread
+        spread = self._replication
         if spread is None:
             return
         self._ask_at = now + ASK_S
-        if not self._engine.leads:
+        if not self._engine.is_leader:
             self._end(NotLeader(self._engine.leader_id, None, self._engine.term))
         elif self._is_done(spread, now):
             self._end(None)
-        elif now >= spread.deadline and not now < spread.patience_ends < math.inf:
+        elif now >= spread.deadline and not now < spread.grace_ends < math.inf:
             problem = f"copying archive files to a majority made no progress for {spread.timeout_s:g} s"
             self._end(NotConfirmed(problem))
         else:
@@ -80,7 +80,7 @@ class FileSpreader:
 
     def on_held(self, peer_id: str, message: FilesHeld) -> None:
         """A peer says which files it has."""
-        spread = self._spread
+        spread = self._replication
         if spread is None:
             return
         held = set(message.files)
@@ -88,32 +88,32 @@ class FileSpreader:
             self._advance(spread, peer_id, file, math.inf)
         if held.issuperset(spread.files):
             spread.holders.add(peer_id)
-            self._look_now()
+            self._poll_now()
 
     def on_fetch(self, peer_id: str, request: FetchSegment) -> None:
         """A peer requests a chunk, so it has received the earlier ones."""
-        if self._spread is not None and request.base in self._spread.files:
-            self._advance(self._spread, peer_id, request.base, request.position)
+        if self._replication is not None and request.base in self._replication.files:
+            self._advance(self._replication, peer_id, request.base, request.position)
 
-    def _advance(self, spread: _Spread, peer_id: str, file: int, position: float) -> None:
+    def _advance(self, spread: _Replication, peer_id: str, file: int, position: float) -> None:
         """Extend the deadline, unless the peer only repeats a copy that has failed."""
         if position > spread.positions.get((peer_id, file), 0):
             spread.positions[peer_id, file] = position
             spread.deadline = self._clock() + spread.timeout_s
 
-    def _look_now(self) -> None:
+    def _poll_now(self) -> None:
         self._ask_at = self._clock()
         self._wake()
 
-    def _is_done(self, spread: _Spread, now: float) -> bool:
+    def _is_done(self, spread: _Replication, now: float) -> bool:
         voters = self._members.current.voters
         holding = 1 + sum(self._leader.counts(peer_id) for peer_id in spread.holders)
         if 2 * holding <= len(voters):
             return False
-        spread.patience_ends = min(spread.patience_ends, now + PATIENCE_S)
-        return now >= spread.patience_ends or spread.holders >= self._sessions.keys()
+        spread.grace_ends = min(spread.grace_ends, now + PATIENCE_S)
+        return now >= spread.grace_ends or spread.holders >= self._sessions.keys()
 
     def _end(self, outcome: RaftError | None) -> None:
-        assert self._spread is not None
-        resolve, self._spread = self._spread.resolve, None
+        assert self._replication is not None
+        resolve, self._replication = self._replication.resolve, None
         resolve(outcome)

@@ -1,4 +1,4 @@
-"""Completer: fetches the segments that a new node lacks.
+"""Backfiller: fetches the segments that a new node lacks.
 
 A new node of a long log begins with a state near its end (replication/snapshot_sender.py), so it takes part
 in minutes and need not apply years of entries. It stays a learner until it has the segments before, which it
@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import SegmentChunk
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.script_runner import Script, ScriptRunner, checked
 from quorumlog.storage.copy import Copy
 from quorumlog.storage.errors import Damaged
@@ -28,17 +28,17 @@ logger = logging.getLogger(__name__)
 RETRY_S: Final = 10.0  # after no peer could help, or the disk was full
 
 
-class Completer:
+class Backfiller:
     """See the module. `tick`, `on_chunk` and the worker's callbacks come on one thread."""
 
-    def __init__(self, site: Site, is_installing: Callable[[], bool]) -> None:
+    def __init__(self, context: ReplicaContext, is_installing: Callable[[], bool]) -> None:
         """`is_installing`: is the whole log being replaced?"""
-        self._site = site
-        self._log = site.log
-        self._sessions = site.peers.sessions
-        self._clock = site.host.clock
+        self._context = context
+        self._log = context.log
+        self._sessions = context.peers.sessions
+        self._clock = context.host.clock
         self._is_installing = is_installing
-        self._runner = ScriptRunner(site, self._ended)
+        self._runner = ScriptRunner(context, self._ended)
         self._front: Front | None = None  # what has come so far
         self._next_at = -math.inf
         self._is_stopped = False
@@ -52,7 +52,7 @@ class Completer:
         """Return when to give up on a peer, or to begin."""
         if self._runner.is_running or self._is_stopped:
             return self._runner.deadline()
-        if not self._site.lacks_files:  # retention has passed what was still to come
+        if not self._context.lacks_files:  # retention has passed what was still to come
             return math.inf if self._front is None else -math.inf
         return self._next_at
 
@@ -60,7 +60,7 @@ class Completer:
         """Go on, give up on a peer that does not answer."""
         self._runner.tick(now)
         if not self._runner.is_running and self.deadline() <= now:
-            self._runner.begin(self._complete() if self._site.lacks_files else self._give_up())
+            self._runner.begin(self._complete() if self._context.lacks_files else self._give_up())
 
     def peer_connected(self) -> None:
         """Ask again: the new peer may have them."""
@@ -79,7 +79,7 @@ class Completer:
         """Fetch a run of segments, and let the log begin with it."""
         front = self._front
         # Retention may have passed the oldest one: what comes before it is gone everywhere.
-        is_late = front is not None and front.oldest.base < self._site.machine.log_start
+        is_late = front is not None and front.oldest.base < self._context.machine.log_start
         if front is None or front.joins != self._log.first_index or is_late:
             yield from self._give_up()
             front = self._front = self._log.begin_front()

@@ -13,44 +13,44 @@ from typing import Final
 from quorumlog.proto.peer_pb2 import Confirmations as ConfirmationsMessage
 from quorumlog.proto.peer_pb2 import Confirmed, PeerMessage
 from quorumlog.raft.base.peer_identity import PeerIdentity
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.maintenance.confirmations import Confirmations, Record, encode
 
 logger = logging.getLogger(__name__)
 
-TELL_S: Final = 1.0  # how often a leader tells the others
+BROADCAST_S: Final = 1.0  # how often a leader tells the others
 
 
 class ConfirmationExchange:
     """See the module. `confirmations`: the records that this node has."""
 
-    def __init__(self, site: Site, leader: Leader, confirmations: Confirmations) -> None:
+    def __init__(self, context: ReplicaContext, leader: Leader, confirmations: Confirmations) -> None:
         self.confirmations = confirmations
-        self._config = site.config
-        self._log = site.log
-        self._hard_state = site.hard_state
-        self._engine = site.engine
-        self._peers = site.peers
-        self._network = site.host.network
+        self._config = context.config
+        self._log = context.log
+        self._hard_state = context.hard_state
+        self._engine = context.engine
+        self._peers = context.peers
+        self._network = context.host.network
         self._leader = leader
-        self._tell_at = 0.0
+        self._broadcast_at = 0.0
 
     def deadline(self) -> float:
         """Return when to tell the others."""
-        return self._tell_at if self._leader.leads_others else math.inf
+        return self._broadcast_at if self._leader.leads_others else math.inf
 
     def tick(self, now: float) -> None:
         """Tell the others."""
-        self._tell_at = now + TELL_S
-        confirmed = self.take_down()
+        self._broadcast_at = now + BROADCAST_S
+        confirmed = self.record_progress()
         for peer_id in sorted(self._peers.sessions) if confirmed else ():
             message = ConfirmationsMessage(confirmed=confirmed)
             self._network.send(peer_id, PeerMessage(term=self._engine.term, confirmations=message))
 
-    def take_down(self) -> list[Confirmed]:
+    def record_progress(self) -> list[Confirmed]:
         """As the leader, note what the members have confirmed by now; return it, with this node's own."""
-        if not self._engine.leads:
+        if not self._engine.is_leader:
             return []
         term, leader = self._engine.term, self._leader
         for peer_id, progress in leader.progress.items():
@@ -69,12 +69,12 @@ class ConfirmationExchange:
         )
         return [*self.confirmations.to_wire(), encode(self._config.directory_id, own)]
 
-    def why_forgotten(self, identity: PeerIdentity) -> str | None:
+    def why_stale(self, identity: PeerIdentity) -> str | None:
         """Why a peer knows less than its directory once confirmed, by its Hello; None: it does not."""
-        self.take_down()
-        return self.confirmations.why_forgotten(identity)
+        self.record_progress()
+        return self.confirmations.why_stale(identity)
 
-    def meet(self, peer_id: str, identity: PeerIdentity) -> None:
+    def session_opened(self, peer_id: str, identity: PeerIdentity) -> None:
         """A session with the peer has begun."""
         if (lost := self.confirmations.take_loss(identity)) is not None:
             logger.error(

@@ -32,7 +32,7 @@ from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.proto.peer_pb2 import Confirmations as Message
 from quorumlog.proto.peer_pb2 import Confirmed
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.confirmations import Confirmations
 from quorumlog.storage.errors import NoSpace, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, read_file, replace_file
@@ -112,17 +112,17 @@ class ConfirmationWriter:
     way.
     """
 
-    def __init__(self, site: Site, confirmations: Confirmations) -> None:
+    def __init__(self, context: ReplicaContext, confirmations: Confirmations) -> None:
         self.busy = False
         self._confirmations = confirmations
-        self._log = site.log
-        self._files = site.hard_state.files
-        self._path = site.hard_state.path.with_name(NAME)
-        self._worker = site.host.seal_worker
-        self._clock = site.host.clock
+        self._log = context.log
+        self._files = context.hard_state.files
+        self._path = context.hard_state.path.with_name(NAME)
+        self._worker = context.host.seal_worker
+        self._clock = context.host.clock
         self._base = 0  # of the log's last segment at the newest write; 0: this process has not written yet
         self._retry_at = 0.0
-        self._lacks_room = False
+        self._lacks_space = False
         confirmations.take(load(self._files, self._path))
         confirmations.is_urgent = False
 
@@ -150,13 +150,13 @@ class ConfirmationWriter:
     def _done(self, base: int, error: BaseException | None) -> None:
         self.busy = False
         if isinstance(error, NoSpace):
-            if not self._lacks_room:  # it tries again and again
+            if not self._lacks_space:  # it tries again and again
                 logger.warning("the confirmations of peers are not written yet: %s", error)
-            self._lacks_room = True
+            self._lacks_space = True
             self._confirmations.is_urgent = True
             self._retry_at = self._clock() + RETRY_S
         elif error is not None:
             fail(error)
         else:
             self._base = base
-            self._lacks_room = False
+            self._lacks_space = False

@@ -40,14 +40,14 @@ class Record:
             self.incarnation
         )
 
-    def why_forgotten(self, identity: PeerIdentity) -> str | None:
+    def why_stale(self, identity: PeerIdentity) -> str | None:
         """Why a later process on the directory has forgotten some of this; None: it has not."""
         if _starts(identity.incarnation) <= _starts(self.incarnation):
             return None
         if identity.term < self.term:
-            return _sentence(self.node_id, f"it was in term {self.term}, it says {identity.term}")
+            return _stale_message(self.node_id, f"it was in term {self.term}, it says {identity.term}")
         if identity.durable_index < self.index:
-            return _sentence(
+            return _stale_message(
                 self.node_id, f"it had entry {self.index}, its log ends at {identity.durable_index}"
             )
         return None
@@ -102,20 +102,20 @@ class Confirmations:
         self.is_urgent |= known is None or known.incarnation != joined.incarnation
         self._records[directory_id] = joined
 
-    def why_forgotten(self, identity: PeerIdentity) -> str | None:
+    def why_stale(self, identity: PeerIdentity) -> str | None:
         """Why a node has forgotten what its directory confirmed, by its Hello just now; None: it has not."""
         if (verdict := self.why_refuse(identity)) is not None:
             return verdict
         known = self._records.get(identity.directory_id)
         if known is None:
             return None
-        if (why := known.why_forgotten(identity)) is not None:
+        if (why := known.why_stale(identity)) is not None:
             self.forgotten[identity.directory_id] = Verdict(identity.incarnation, why)
             return why
         if known.is_copy(identity):
             # It may be a late Hello, so the verdict is not kept against later processes on the directory.
             starts = _starts(identity.incarnation), _starts(known.incarnation)
-            return _sentence(
+            return _stale_message(
                 known.node_id, "it was started {} times before, it says {}".format(*starts[::-1])
             )
         return None
@@ -172,7 +172,7 @@ class Confirmations:
         for message in messages:
             record, identity = decode(message), present.get(message.directory_id)
             if identity is not None and self.why_refuse(identity) is None:
-                why = record.why_forgotten(identity)
+                why = record.why_stale(identity)
                 if why is not None:
                     self.forgotten[message.directory_id] = Verdict(identity.incarnation, why)
                     is_new = True
@@ -197,7 +197,7 @@ def decode(message: Confirmed) -> Record:
     return Record(message.node_id, message.incarnation, message.term, message.index, message.weak_index)
 
 
-def _sentence(node_id: str, why: str) -> str:
+def _stale_message(node_id: str, why: str) -> str:
     return (
         f"the data directory of {node_id!r} has forgotten what it confirmed, as an old copy has: {why}; "
         f"remove {node_id!r} from the cluster, empty its directory and add it again"

@@ -21,10 +21,10 @@ from functools import partial
 from typing import Final
 
 from quorumlog.proto.peer_pb2 import CheckSpace, CheckSpaceReply, PeerMessage
-from quorumlog.raft.base.alarms import LOOK_BYTES, Alarm
+from quorumlog.raft.base.alarms import FREE_BYTES_MIN, Alarm
 from quorumlog.raft.base.errors import TransferFailed
 from quorumlog.raft.base.stages import EntryTimes
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.proposals import ENTRY_BYTES_MAX
 from quorumlog.raft.syncer import Syncer
@@ -46,10 +46,10 @@ class SyncComparison:
     the leader synced it. A slow sample adds its delay to a total, and any other sample halves the total.
     """
 
-    def __init__(self, site: Site) -> None:
-        self._node_id = site.config.node_id
-        self._stages = site.stages
-        self._members = site.members
+    def __init__(self, context: ReplicaContext) -> None:
+        self._node_id = context.config.node_id
+        self._stages = context.stages
+        self._members = context.members
         self.reset()
 
     def reset(self) -> None:
@@ -89,14 +89,16 @@ BLOCKING_S: Final = 0.2
 class DiskHandover:
     """Decides at each heartbeat whether another voter should lead."""
 
-    def __init__(self, site: Site, leader: Leader, transfer: Transfer, syncer: Syncer) -> None:
-        self._site = site
-        self._clock = site.host.clock
+    def __init__(self, context: ReplicaContext, leader: Leader, transfer: Transfer, syncer: Syncer) -> None:
+        self._context = context
+        self._clock = context.host.clock
         self._leader = leader
         self._transfer = transfer
         self._syncer = syncer
-        self._comparison = SyncComparison(site)
-        self._timeout_s = 2 * site.config.election_timeout_s_max  # of a transfer, and of the evidence for it
+        self._comparison = SyncComparison(context)
+        self._timeout_s = (
+            2 * context.config.election_timeout_s_max
+        )  # of a transfer, and of the evidence for it
         self._was_slow = False
         self._backoff_s = BACKOFF_S_MIN
         self._backoff_until = -math.inf
@@ -105,7 +107,7 @@ class DiskHandover:
     def start(self) -> None:
         """Begin a leadership, without the evidence of an earlier one."""
         self._comparison.reset()
-        self._full_count = self._site.alarms.full_count
+        self._full_count = self._context.alarms.full_count
         self._has_space_until: dict[str, float] = {}
         self._full_until = self._retry_at = self._redirects_until = -math.inf
         self._last_target = ""
@@ -114,7 +116,7 @@ class DiskHandover:
     def is_unhealthy(self) -> bool:
         """Whether the disk is full, or has cost this node its leadership and is still slow."""
         is_slow = self._was_slow and self._syncer.last_s >= SLOW_S
-        return is_slow or not self._has_space(LOOK_BYTES)
+        return is_slow or not self._has_space(FREE_BYTES_MIN)
 
     @property
     def is_redirecting(self) -> bool:
@@ -123,7 +125,7 @@ class DiskHandover:
 
     def on_heartbeat(self) -> None:
         """Collect evidence, and start a transfer if it suffices."""
-        now, alarms = self._clock(), self._site.alarms
+        now, alarms = self._clock(), self._context.alarms
         # The alarm alone is not enough: each small write that still fits clears it.
         if alarms.full_count != self._full_count or Alarm.DISK_FULL in alarms.raised:
             self._full_count, self._full_until = alarms.full_count, now + self._timeout_s
@@ -138,8 +140,8 @@ class DiskHandover:
     def on_request(self, peer_id: str) -> None:
         """Tell the leader whether this node has the disk space to replace it."""
         reply = CheckSpaceReply(has_space=self._has_space(ENTRY_BYTES_MAX))
-        self._site.host.network.send(
-            peer_id, PeerMessage(term=self._site.engine.term, check_space_reply=reply)
+        self._context.host.network.send(
+            peer_id, PeerMessage(term=self._context.engine.term, check_space_reply=reply)
         )
 
     def on_reply(self, peer_id: str, reply: CheckSpaceReply) -> None:
@@ -147,11 +149,11 @@ class DiskHandover:
         self._has_space_until[peer_id] = self._clock() + self._timeout_s if reply.has_space else -math.inf
 
     def _has_space(self, size: int) -> bool:
-        return Alarm.DISK_FULL not in self._site.alarms.raised and self._free_bytes() >= size
+        return Alarm.DISK_FULL not in self._context.alarms.raised and self._free_bytes() >= size
 
     def _free_bytes(self) -> int:
         try:
-            return self._site.log.free_bytes
+            return self._context.log.free_bytes
         except OSError:  # DirectoryWatch reports a directory that is gone
             return 0
 
@@ -162,28 +164,28 @@ class DiskHandover:
             return
         with_space = [name for name, until in self._has_space_until.items() if now < until]
         if not self._begin(with_space, "full", backs_off=backs_off):
-            request = PeerMessage(term=self._site.engine.term, check_space=CheckSpace())
+            request = PeerMessage(term=self._context.engine.term, check_space=CheckSpace())
             for peer_id in self._responsive(self._leader.progress):
-                self._site.host.network.send(peer_id, request)
+                self._context.host.network.send(peer_id, request)
 
     def _responsive(self, peer_ids: Iterable[str]) -> list[str]:
-        return [name for name in peer_ids if self._leader.answers(name, self._timeout_s)]
+        return [name for name in peer_ids if self._leader.is_responsive(name, self._timeout_s)]
 
     def _begin(self, better: Iterable[str], fault: str, *, backs_off: bool) -> bool:
         """Start a transfer to one of the `better` voters if they are a majority; return whether it began."""
         voters, progress = self._responsive(better), self._leader.progress
-        if self._clock() < self._retry_at or 2 * len(voters) <= len(self._site.members.current.voters):
+        if self._clock() < self._retry_at or 2 * len(voters) <= len(self._context.members.current.voters):
             return False
         target = max(voters, key=lambda name: (name != self._last_target, progress[name].match))
         with contextlib.suppress(TransferFailed):  # a membership change has to be committed first
             self._transfer.begin(target, self._timeout_s, partial(self._finished, backs_off))
             self._last_target = target
             logger.warning("this node's disk is %s: transferring leadership to %s", fault, target)
-        return self._transfer.is_under_way
+        return self._transfer.in_progress
 
     def _finished(self, backs_off: bool, outcome: TransferOutcome) -> None:
         now = self._clock()
-        if self._site.engine.leads:
+        if self._context.engine.is_leader:
             logger.warning("leadership transfer failed: %s", outcome)
             self._retry_at = now + RETRY_S
         elif backs_off:

@@ -19,7 +19,7 @@ from typing import Final
 
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.syncer import Syncer
 from quorumlog.raft.transfer import Transfer, TransferOutcome
@@ -28,22 +28,22 @@ logger = logging.getLogger(__name__)
 
 ELECTION_TIMEOUTS: Final = 10  # a sync may take long on a busy disk; a hung one never ends
 LIMIT_S_MIN: Final = 2.0
-LOOK_S: Final = 0.1  # how often it is looked at, once half the limit has passed
+POLL_S: Final = 0.1  # how often it is looked at, once half the limit has passed
 
 
 class DiskWatch:
     """See the module."""
 
-    def __init__(self, site: Site, leader: Leader, transfer: Transfer, syncer: Syncer) -> None:
-        self._alarms = site.alarms
-        self._clock = site.host.clock
-        self._limit_s = max(LIMIT_S_MIN, ELECTION_TIMEOUTS * site.config.election_timeout_s_min)
+    def __init__(self, context: ReplicaContext, leader: Leader, transfer: Transfer, syncer: Syncer) -> None:
+        self._alarms = context.alarms
+        self._clock = context.host.clock
+        self._limit_s = max(LIMIT_S_MIN, ELECTION_TIMEOUTS * context.config.election_timeout_s_min)
         self._leader = leader
         self._transfer = transfer
-        self._hand_over_s = 2 * site.config.election_timeout_s_max
+        self._hand_over_s = 2 * context.config.election_timeout_s_max
         self._syncer = syncer
         self._is_handing_over = False
-        self._look_at = 0.0
+        self._poll_at = 0.0
 
     @property
     def is_stalled(self) -> bool:
@@ -53,12 +53,12 @@ class DiskWatch:
     def deadline(self) -> float:
         """Return when to look again: at half the limit, and then often, while the alarm is raised."""
         if Alarm.DISK_STALLED in self._alarms.raised or self._leader.is_silent:
-            return self._look_at
+            return self._poll_at
         return self._syncer.began + self._limit_s / 2 if self._syncer.busy else math.inf
 
     def tick(self, now: float) -> None:
         """Raise or lower the alarm, and step down if the disk hangs."""
-        self._look_at = now + LOOK_S
+        self._poll_at = now + POLL_S
         busy_s = self._syncer.busy_s(now)
         if busy_s < self._limit_s / 2:
             self._alarms.lower(Alarm.DISK_STALLED, "the disk answers again")

@@ -7,7 +7,7 @@ import math
 from typing import Final
 
 from quorumlog.raft.base.status import Leadership
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 
 logger = logging.getLogger(__name__)
 
@@ -18,11 +18,11 @@ REPEAT_S: Final = 30.0  # also the time that peers get to start, before a new pr
 class LeaderWatch:
     """Tracks how long this node has been without a leader."""
 
-    def __init__(self, site: Site) -> None:
-        self._node_id = site.config.node_id
-        self._members = site.members
-        self._sessions = site.peers.sessions
-        self._clock = site.host.clock
+    def __init__(self, context: ReplicaContext) -> None:
+        self._node_id = context.config.node_id
+        self._members = context.members
+        self._sessions = context.peers.sessions
+        self._clock = context.host.clock
         self._lost_at: float | None = self._clock()
         self._warn_at = self._clock() + REPEAT_S
 

@@ -1,4 +1,4 @@
-"""Upkeep: seals, checks, repairs and drops files, and keeps what the directories of peers have confirmed."""
+"""Maintenance: seals, checks, repairs and drops files, and keeps what the directories of peers have confirmed."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Final
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import FetchSegment, FilesHeld, SegmentChunk
 from quorumlog.raft.cluster_clock import ClusterClock
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.maintenance.archive_keeper import ArchiveKeeper
-from quorumlog.raft.maintenance.archive_replicator import FileSpreader
-from quorumlog.raft.maintenance.backfill import Completer
+from quorumlog.raft.maintenance.archive_replicator import ArchiveReplicator
+from quorumlog.raft.maintenance.backfill import Backfiller
 from quorumlog.raft.maintenance.confirmation_exchange import ConfirmationExchange
 from quorumlog.raft.maintenance.confirmation_file import ConfirmationWriter
 from quorumlog.raft.maintenance.confirmations import Confirmations
@@ -24,7 +24,7 @@ from quorumlog.raft.maintenance.segment_server import SegmentServer
 from quorumlog.raft.schedule import Part
 from quorumlog.storage.log import Log
 
-LOOK_S: Final = 1.0  # each sync looks, too
+POLL_S: Final = 1.0  # each sync looks, too
 
 
 class DirectoryWatch:
@@ -32,24 +32,24 @@ class DirectoryWatch:
 
     def __init__(self, log: Log) -> None:
         self._log = log
-        self._look_at = 0.0
+        self._poll_at = 0.0
 
     def deadline(self) -> float:
         """Return when to look again."""
-        return self._look_at
+        return self._poll_at
 
     def tick(self, now: float) -> None:
         """Raise DirectoryGone if the directory is not there."""
-        self._look_at = now + LOOK_S
+        self._poll_at = now + POLL_S
         self._log.check_directory()
 
 
-class Upkeep:
+class Maintenance:
     """See the module. `parts`: those with timed work, by name."""
 
     def __init__(
         self,
-        site: Site,
+        context: ReplicaContext,
         leader: Leader,
         cluster_clock: ClusterClock,
         repaired: Callable[[], None],
@@ -57,27 +57,27 @@ class Upkeep:
         leader_commit: Callable[[], int],
     ) -> None:
         """`repaired`: a damaged file is whole again. `is_installing`: is the whole log being replaced?"""
-        self.confirmations = Confirmations(site.config.directory_id)
-        self.exchange = ConfirmationExchange(site, leader, self.confirmations)
-        self.retention = Retention(site, leader, cluster_clock)
-        self.sealer = Sealer(site)
-        self.scrubber = Scrubber(site)
-        self.repairer = Repairer(site, repaired, leader_commit)
-        self.completer = Completer(site, is_installing)
-        self.segment_server = SegmentServer(site)
-        self.archive_keeper = ArchiveKeeper(site)
-        self.spreader = FileSpreader(site, leader)
+        self.confirmations = Confirmations(context.config.directory_id)
+        self.exchange = ConfirmationExchange(context, leader, self.confirmations)
+        self.retention = Retention(context, leader, cluster_clock)
+        self.sealer = Sealer(context)
+        self.scrubber = Scrubber(context)
+        self.repairer = Repairer(context, repaired, leader_commit)
+        self.backfiller = Backfiller(context, is_installing)
+        self.segment_server = SegmentServer(context)
+        self.archive_keeper = ArchiveKeeper(context)
+        self.archive_replicator = ArchiveReplicator(context, leader)
         self.parts: dict[str, Part] = {
             "retention": self.retention,
             "confirm": self.exchange,
-            "directory": DirectoryWatch(site.log),
-            "recorder": ConfirmationWriter(site, self.confirmations),
+            "directory": DirectoryWatch(context.log),
+            "recorder": ConfirmationWriter(context, self.confirmations),
             "sealer": self.sealer,
             "scrubber": self.scrubber,
             "repairer": self.repairer,
-            "completer": self.completer,
+            "backfiller": self.backfiller,
             "archive": self.archive_keeper,
-            "spreader": self.spreader,
+            "archive_replicator": self.archive_replicator,
         }
 
     @property
@@ -88,24 +88,24 @@ class Upkeep:
     def peer_connected(self) -> None:
         """Ask for files again: the new peer may have them."""
         self.repairer.peer_connected()
-        self.completer.peer_connected()
+        self.backfiller.peer_connected()
 
     def on_fetch(self, peer_id: str, session: int, request: FetchSegment) -> None:
         """Serve a chunk of a file."""
-        self.spreader.on_fetch(peer_id, request)
+        self.archive_replicator.on_fetch(peer_id, request)
         self.segment_server.on_request(peer_id, session, request)
 
     def on_held(self, peer_id: str, message: FilesHeld) -> None:
         """Take a peer's report of its archive files."""
-        self.spreader.on_held(peer_id, message)
+        self.archive_replicator.on_held(peer_id, message)
         self.archive_keeper.on_held(message)
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
         """Take a piece of a file that was asked for."""
         self.repairer.on_chunk(peer_id, chunk, attachment)
-        self.completer.on_chunk(peer_id, chunk, attachment)
+        self.backfiller.on_chunk(peer_id, chunk, attachment)
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """The log or its state was replaced: forget the segments to seal, and end the scrubber's walk."""
         self.sealer.clear()
         self.scrubber.abandon()
@@ -114,4 +114,4 @@ class Upkeep:
         """Begin nothing more."""
         self.scrubber.stop()
         self.repairer.stop()
-        self.completer.stop()
+        self.backfiller.stop()

@@ -26,7 +26,7 @@ from typing import Final
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import SegmentChunk
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.script_runner import Script, ScriptRunner, checked
 from quorumlog.storage.archive.archive import Archive
 from quorumlog.storage.check import FileCheck
@@ -45,19 +45,21 @@ _ORDER: Final = ("log", "index", "view", "state", "data")
 class Repairer:
     """Repairs fenced files. `tick`, `on_chunk` and the worker's callbacks come on one thread."""
 
-    def __init__(self, site: Site, repaired: Callable[[], None], leader_commit: Callable[[], int]) -> None:
+    def __init__(
+        self, context: ReplicaContext, repaired: Callable[[], None], leader_commit: Callable[[], int]
+    ) -> None:
         """`repaired` is called after each fence that was lifted.
 
         `leader_commit` returns the highest commit index that a leader has sent.
         """
-        self._engine = site.engine
+        self._engine = context.engine
         self._leader_commit = leader_commit
-        self._log = site.log
-        self._sessions = site.peers.sessions
-        self._worker = site.host.seal_worker
-        self._clock = site.host.clock
+        self._log = context.log
+        self._sessions = context.peers.sessions
+        self._worker = context.host.seal_worker
+        self._clock = context.host.clock
         self._repaired = repaired
-        self._runner = ScriptRunner(site, self._ended)
+        self._runner = ScriptRunner(context, self._ended)
         self._file: SealedFile | None = None
         self._copy: Copy | None = None
         self._not_before: dict[SealedFile, float] = {}
@@ -71,7 +73,7 @@ class Repairer:
         return self._file
 
     @property
-    def is_in_vain(self) -> bool:
+    def has_failed(self) -> bool:
         """Did no peer have any of the fenced files when the repairer asked last?"""
         return all(file in self._not_before for file in self._log.fenced)
 
@@ -151,7 +153,7 @@ class Repairer:
                 raise
         else:
             log.lift_fence(file)
-            yield from self._look_at_index(check)
+            yield from self._check_index(check)
             return True
         tried: set[str] = set()
         while (peer_id := min(set(self._sessions) - tried, default=None)) is not None:
@@ -193,10 +195,10 @@ class Repairer:
         log.install_copy(copy, check.log.neighbours if check.log is not None else None)
         self._copy = None
         logger.log(_level_of(file), "%s: copied from %s, %d bytes", file.name, peer_id, copy.size)
-        yield from self._look_at_index(check)
+        yield from self._check_index(check)
         return True
 
-    def _look_at_index(self, check: FileCheck) -> Script:
+    def _check_index(self, check: FileCheck) -> Script:
         """A bad index may be what made a good log file look bad, or have hidden behind a bad one."""
         if check.log is not None:
             file = SealedFile(check.log.neighbours.base, "index")

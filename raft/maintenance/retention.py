@@ -17,7 +17,7 @@ from typing import Final
 
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.cluster_clock import ClusterClock
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.progress import State
 from quorumlog.storage.drop import Drop
@@ -58,7 +58,7 @@ class RetentionClock:
         self._read_at = monotonic()
         self._reached_ms: float = wall_clock_ms()  # up to this time the wall clock is believed
 
-    def believe(self, time_ms: int) -> None:
+    def advance_to(self, time_ms: int) -> None:
         """Take a time as reached: this node's own clock may have been far behind at its start."""
         self._reached_ms = max(self._reached_ms, time_ms)
 
@@ -83,20 +83,20 @@ class Retention:
     - Nothing at or above the agreed start is ever dropped.
     """
 
-    def __init__(self, site: Site, leader: Leader, cluster_clock: ClusterClock) -> None:
-        host = site.host
-        self._log = site.log
-        self._machine = site.machine
+    def __init__(self, context: ReplicaContext, leader: Leader, cluster_clock: ClusterClock) -> None:
+        host = context.host
+        self._log = context.log
+        self._machine = context.machine
         self._worker = host.seal_worker
         self._clock = host.clock
-        self._members = site.members
-        self._alarms = site.alarms
+        self._members = context.members
+        self._alarms = context.alarms
         self._leader = leader
         self.clock = RetentionClock(host.clock, cluster_clock.now_ms, cluster_clock.reached_ms)
         self.time_ms = 0  # of the retention clock, at the last look
         self._log_time_ms = 0  # at the last look
         self._next_check = host.clock()
-        self._held_up_since: float | None = None
+        self._waiting_since: float | None = None
         self._drop: Drop | None = None
 
     @property
@@ -119,9 +119,9 @@ class Retention:
 
     def may_start_at(self, base: int) -> bool:
         """May this leader propose now that the log starts with segment `base`?"""
-        if self._log.archive.lacks_any or not self._is_archive_safe() or self._is_held_up(base):
+        if self._log.archive.lacks_any or not self._is_archive_safe() or self._waits_for_follower(base):
             return False
-        self._held_up_since = None
+        self._waiting_since = None
         return True
 
     def _is_archive_safe(self) -> bool:
@@ -138,7 +138,7 @@ class Retention:
         voters = self._members.current.voters
         return self._leader.is_majority(lambda each: min(each.match, each.synced) >= named, voters)
 
-    def _is_held_up(self, base: int) -> bool:
+    def _waits_for_follower(self, base: int) -> bool:
         """Is there a peer that would need a snapshot then, and may still catch up?"""
         now = self._clock()
         if not any(
@@ -146,9 +146,9 @@ class Retention:
             for each in self._leader.progress.values()
         ):
             return False
-        if self._held_up_since is None:
-            self._held_up_since = now
-        return now < self._held_up_since + PATIENCE_S
+        if self._waiting_since is None:
+            self._waiting_since = now
+        return now < self._waiting_since + PATIENCE_S
 
     def _follow(self) -> None:
         """Begin to drop the segments before the agreed start."""

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import FetchSegment, PeerMessage, SegmentChunk
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.segment_server import CHUNK_BYTES, STEP_COST, SUFFIXES
 from quorumlog.storage.check import FileCheck
 from quorumlog.storage.copy import Copy
@@ -25,7 +25,7 @@ from quorumlog.storage.fences import SealedFile
 REPLY_S: Final = 5.0  # for one piece: the peer may have to verify 16 MiB for it
 # So many pieces are under way to a new node: 120 MB/s if a reply takes 100 ms. Heartbeats wait behind them,
 # so a voter asks for one at a time.
-PIECES_OF_LEARNERS: Final = 24
+LEARNER_CHUNKS: Final = 24
 FILE_BYTES_MAX: Final = 4 << 30  # no file of a segment is larger: a position is a u32
 
 _KINDS: Final = {suffix: kind for kind, suffix in SUFFIXES.items()}
@@ -42,34 +42,34 @@ class SegmentRequest:
 
 
 SegmentReply: TypeAlias = tuple[SegmentChunk, Buffer]
-Piece: TypeAlias = tuple[str, int | None, int, int, int]  # peer, session; base, kind and position
+ChunkKey: TypeAlias = tuple[str, int | None, int, int, int]  # peer, session; base, kind and position
 # A script yields work for the worker (and gets its result) or a request (and gets its reply). It returns True
 # if it has done what it was for.
 Script: TypeAlias = Generator[Callable[[], Any] | SegmentRequest, Any, bool]
 
 
-def _piece(peer_id: str, session: int | None, message: FetchSegment | SegmentChunk) -> Piece:
+def _chunk_key(peer_id: str, session: int | None, message: FetchSegment | SegmentChunk) -> ChunkKey:
     return peer_id, session, message.base, message.file, message.position
 
 
 class ScriptRunner:
     """Runs one script at a time. All calls, and the worker's callbacks, come on one thread."""
 
-    def __init__(self, site: Site, ended: Callable[[bool], None]) -> None:
+    def __init__(self, context: ReplicaContext, ended: Callable[[bool], None]) -> None:
         """`ended` is called with the script's result; False also if it failed."""
-        self._log = site.log
-        self._network = site.host.network
-        self._sessions = site.peers.sessions
-        self._worker = site.host.seal_worker
-        self._clock = site.host.clock
-        self._alarms = site.alarms
-        self._engine = site.engine
+        self._log = context.log
+        self._network = context.host.network
+        self._sessions = context.peers.sessions
+        self._worker = context.host.seal_worker
+        self._clock = context.host.clock
+        self._alarms = context.alarms
+        self._engine = context.engine
         self._ended = ended
         self._script: Script | None = None
-        self._members = site.members
-        self._node_id = site.config.node_id
+        self._members = context.members
+        self._node_id = context.config.node_id
         self._request: SegmentRequest | None = None  # that the script waits for
-        self._pieces: dict[Piece, SegmentReply | None] = {}  # that were asked for; None: not here yet
+        self._chunks: dict[ChunkKey, SegmentReply | None] = {}  # that were asked for; None: not here yet
         self._sizes: dict[int, int] = {}  # of the last file of each kind: a guess that saves a round trip
         self._deadline = 0.0
         self.is_running = False
@@ -98,18 +98,18 @@ class ScriptRunner:
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
         """Take a reply; drop one that has no request."""
-        piece = _piece(peer_id, self._sessions.get(peer_id), chunk)
-        if piece in self._pieces:
-            self._pieces[piece] = chunk, attachment or b""
-            self._take_piece()
+        piece = _chunk_key(peer_id, self._sessions.get(peer_id), chunk)
+        if piece in self._chunks:
+            self._chunks[piece] = chunk, attachment or b""
+            self._take_chunk()
 
-    def _take_piece(self) -> None:
+    def _take_chunk(self) -> None:
         """Go on if the piece is here that the script waits for."""
         request = self._request
         if request is not None:
-            piece = _piece(request.peer_id, request.session, request.fetch)
-            if (reply := self._pieces[piece]) is not None:
-                del self._pieces[piece]
+            piece = _chunk_key(request.peer_id, request.session, request.fetch)
+            if (reply := self._chunks[piece]) is not None:
+                del self._chunks[piece]
                 self._advance(reply)
 
     def _advance(self, value: Any, error: BaseException | None = None) -> None:
@@ -137,15 +137,15 @@ class ScriptRunner:
         if isinstance(wanted, SegmentRequest):
             self._request = wanted
             self._deadline = self._clock() + REPLY_S
-            self._ask_on(wanted)
-            self._take_piece()
+            self._request_ahead(wanted)
+            self._take_chunk()
             return
         results: list[Any] = []
         self._worker.submit(lambda: results.append(wanted()), partial(self._worked, results))
 
-    def _ask_on(self, request: SegmentRequest) -> None:
+    def _request_ahead(self, request: SegmentRequest) -> None:
         """Ask for a piece and those behind it, if they are not on their way already."""
-        count = PIECES_OF_LEARNERS if self._members.is_learner(self._node_id) else 1
+        count = LEARNER_CHUNKS if self._members.is_learner(self._node_id) else 1
         fetch = request.fetch
         end = max(fetch.position + 1, min(request.size, fetch.position + count * CHUNK_BYTES))
         for position in range(fetch.position, end, CHUNK_BYTES):
@@ -153,9 +153,9 @@ class ScriptRunner:
             self._ask(request.peer_id, request.session, further)
 
     def _ask(self, peer_id: str, session: int, fetch: FetchSegment) -> None:
-        piece = _piece(peer_id, session, fetch)
-        if piece not in self._pieces:
-            self._pieces[piece] = None
+        piece = _chunk_key(peer_id, session, fetch)
+        if piece not in self._chunks:
+            self._chunks[piece] = None
             self._network.send(peer_id, PeerMessage(term=self._engine.term, fetch_segment=fetch))
 
     def _worked(self, results: list[Any], error: BaseException | None) -> None:
@@ -165,7 +165,7 @@ class ScriptRunner:
 
     def _end(self, *, has_succeeded: bool) -> None:
         self._script, self.is_running = None, False
-        self._pieces.clear()
+        self._chunks.clear()
         self._ended(has_succeeded)
 
     # Parts of scripts ------------------------------------------------------------------------
@@ -209,7 +209,7 @@ class ScriptRunner:
             if following is not None and position == size:
                 self._ask(peer_id, session, FetchSegment(base=following.base, file=_KINDS[following.suffix]))
             # Pieces that are here go to the worker together: a hand-over costs as much as a write.
-            if position == size or self._pieces.get((peer_id, session, base, kind, position)) is None:
+            if position == size or self._chunks.get((peer_id, session, base, kind, position)) is None:
                 yield partial(copy.write, *unwritten)
                 unwritten.clear()
         return size <= FILE_BYTES_MAX

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.base.status import ScrubStatus
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.segment_server import STEP_COST
 from quorumlog.storage.files import FileSystem, read_file, write_all
 from quorumlog.storage.format import SUM
@@ -74,11 +74,11 @@ class Scrubber:
     A step is at most STEP_COST, so that a seal does not wait for long.
     """
 
-    def __init__(self, site: Site) -> None:
-        config = site.config
-        self._log = site.log
-        self._worker = site.host.seal_worker
-        self._clock = site.host.clock
+    def __init__(self, context: ReplicaContext) -> None:
+        config = context.config
+        self._log = context.log
+        self._worker = context.host.seal_worker
+        self._clock = context.host.clock
         self._bytes_per_s = config.scrub_bytes_per_s
         self._period_s = config.scrub_period_s
         # At a low rate in smaller steps: none takes more than a twentieth of a second's share.
@@ -92,9 +92,9 @@ class Scrubber:
         self._walks = 0
         self._found = 0
         self._is_stopped = config.scrub_bytes_per_s == 0
-        self._wall_clock_ms = site.host.wall_clock_ms
-        self._files = site.hard_state.files
-        self._path = site.hard_state.path.with_name(NAME)
+        self._wall_clock_ms = context.host.wall_clock_ms
+        self._files = context.hard_state.files
+        self._path = context.hard_state.path.with_name(NAME)
         if not self._is_stopped and (checkpoint := ScrubCheckpoint.load(self._files, self._path)):
             self._resume(checkpoint)
 

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.sealable import Sealable
 
@@ -25,12 +25,12 @@ class Sealer:
     last state that is there.
     """
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, context: ReplicaContext) -> None:
         self.busy = False
-        self._log = site.log
-        self._machine = site.machine
-        self._worker = site.host.seal_worker
-        self._clock = site.host.clock
+        self._log = context.log
+        self._machine = context.machine
+        self._worker = context.host.seal_worker
+        self._clock = context.host.clock
         self._queue: deque[Sealable] = deque()
         self._retry_at = 0.0
 

@@ -26,7 +26,7 @@ from quorumlog.proto.peer_pb2 import (
     SegmentChunk,
 )
 from quorumlog.raft.base.errors import fail
-from quorumlog.raft.context import Site
+from quorumlog.raft.context import ReplicaContext
 from quorumlog.storage.check import FileCheck
 from quorumlog.storage.errors import Damaged, OutOfLog
 from quorumlog.storage.fences import SealedFile
@@ -78,12 +78,12 @@ class ServedFile:
 class SegmentServer:
     """Answers the requests of other nodes' repairers."""
 
-    def __init__(self, site: Site) -> None:
-        self._log = site.log
-        self._network = site.host.network
-        self._sessions = site.peers.sessions
-        self._worker = site.host.seal_worker
-        self._engine = site.engine
+    def __init__(self, context: ReplicaContext) -> None:
+        self._log = context.log
+        self._network = context.host.network
+        self._sessions = context.peers.sessions
+        self._worker = context.host.seal_worker
+        self._engine = context.engine
         self._requests: dict[Lane, deque[tuple[int, FetchSegment]]] = {}  # session, request
         self._files: dict[Lane, ServedFile] = {}
         self._busy = False
@@ -95,7 +95,7 @@ class SegmentServer:
             waiting.clear()
         if len(waiting) < REQUESTS_MAX:
             waiting.append((session, request))
-        self.go_on()
+        self.serve_next()
 
     def forget(self, peer_id: str) -> None:
         """The session has ended."""
@@ -103,11 +103,11 @@ class SegmentServer:
             self._requests.pop(lane, None)
             self._files.pop(lane, None)
 
-    def go_on(self) -> None:
+    def serve_next(self) -> None:
         """Read the next piece, if there is room for it on its way."""
         if self._busy:
             return
-        lane = next((each for each in self._requests if self._network.has_room(each[0])), None)
+        lane = next((each for each in self._requests if self._network.has_capacity(each[0])), None)
         if lane is None:
             return
         peer_id, _ = lane
@@ -150,7 +150,7 @@ class SegmentServer:
         elif error is not None and not isinstance(error, (OutOfLog, OSError)):
             fail(error)
         self._reply(peer_id, session, request, data, size if data else 0, served.previous)
-        self.go_on()
+        self.serve_next()
 
     def _reply(
         self,

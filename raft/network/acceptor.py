@@ -1,4 +1,4 @@
-"""Acceptor: accepts connections, and bounds the cost of strangers.
+"""Acceptor: accepts connections, and bounds the cost of unidentified.
 
 Each accepted connection is a task here until its TLS handshake is over. HANDSHAKES_MAX of them may be under
 way, each for HANDSHAKE_TIMEOUT_S, and one more ends the oldest. A member's handshake takes a few

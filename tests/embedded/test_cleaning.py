@@ -30,7 +30,7 @@ SETTINGS = {"log.segment_entries": 20, "log.segment_bytes": "64KiB"}
 def _eager(monkeypatch):
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
     monkeypatch.setattr(retention, "CHECK_S", 0.02)
-    monkeypatch.setattr(archive_keeper, "LOOK_S", 0.02)
+    monkeypatch.setattr(archive_keeper, "POLL_S", 0.02)
 
 
 @pytest.fixture

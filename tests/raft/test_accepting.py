@@ -52,7 +52,7 @@ class Open:
 
     def __init__(self, authority: TestAuthority) -> None:
         self.guests: asyncio.Queue[asyncio.BaseTransport] = asyncio.Queue()
-        self.strangers: list[socket.socket] = []
+        self.unidentified: list[socket.socket] = []
         self.acceptor = Acceptor(lambda: Guest(self.guests), authority.certificates("n1").accepting)
         self.address = ("", 0)
 
@@ -62,14 +62,14 @@ class Open:
 
     async def close(self) -> None:
         await self.acceptor.stop()
-        for stranger in self.strangers:
+        for stranger in self.unidentified:
             stranger.close()
 
     async def knock(self) -> socket.socket:
         """Connect and say nothing."""
         knocking = socket.socket()
         knocking.setblocking(False)
-        self.strangers.append(knocking)
+        self.unidentified.append(knocking)
         await asyncio.get_running_loop().sock_connect(knocking, self.address)
         return knocking
 
@@ -100,8 +100,8 @@ async def test_strangers_beyond_the_bound_push_out_the_oldest_and_no_member(
     door: Open, authority: TestAuthority
 ) -> None:
     """Row 65."""
-    strangers = [await door.knock() for _ in range(3 * HANDSHAKES_MAX)]
-    for pushed_out in strangers[: 2 * HANDSHAKES_MAX]:
+    unidentified = [await door.knock() for _ in range(3 * HANDSHAKES_MAX)]
+    for pushed_out in unidentified[: 2 * HANDSHAKES_MAX]:
         await ended(pushed_out)
     assert len(door.acceptor._handshakes) == HANDSHAKES_MAX
     await door.enter(dialling(authority.node("n2")))

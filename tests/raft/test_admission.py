@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorumlog.raft.log import Admitted, Refused, admit
+from quorumlog.raft.log import Accepted, Rejected, check_append
 from quorumlog.storage import format as layout
 from quorumlog.storage.frame import Frame
 
@@ -45,8 +45,8 @@ def frames(first: int, *terms: int) -> list[Frame]:
     ]
 
 
-def shape(verdict: Admitted | Refused) -> tuple[object, ...]:
-    if isinstance(verdict, Refused):
+def shape(verdict: Accepted | Rejected) -> tuple[object, ...]:
+    if isinstance(verdict, Rejected):
         return ("refused", verdict.hint)
     return (
         verdict.previous_index,
@@ -58,53 +58,53 @@ def shape(verdict: Admitted | Refused) -> tuple[object, ...]:
 
 def test_a_heartbeat_in_the_middle_truncates_nothing() -> None:
     """Hazard 1: as shipped, everything after the previous entry would go, matching or not."""
-    assert shape(admit(TermsOnly([1, 1, 1]), 0, 1, 1, 0, [])) == (1, [], None, 0)
+    assert shape(check_append(TermsOnly([1, 1, 1]), 0, 1, 1, 0, [])) == (1, [], None, 0)
 
 
 def test_entries_that_are_here_already_are_skipped() -> None:
     """Row 38."""
-    assert shape(admit(TermsOnly([1, 1, 1]), 0, 0, 0, 0, frames(1, 1, 1))) == (2, [], None, 0)
-    assert shape(admit(TermsOnly([1, 1, 1]), 0, 1, 1, 0, frames(2, 1, 1, 2))) == (3, [4], None, 0)
+    assert shape(check_append(TermsOnly([1, 1, 1]), 0, 0, 0, 0, frames(1, 1, 1))) == (2, [], None, 0)
+    assert shape(check_append(TermsOnly([1, 1, 1]), 0, 1, 1, 0, frames(2, 1, 1, 2))) == (3, [4], None, 0)
 
 
 def test_a_real_conflict_is_truncated_from_its_first_entry() -> None:
-    assert shape(admit(TermsOnly([1, 1, 1, 1]), 2, 1, 1, 0, frames(2, 1, 2))) == (2, [3], 3, 0)
+    assert shape(check_append(TermsOnly([1, 1, 1, 1]), 2, 1, 1, 0, frames(2, 1, 2))) == (2, [3], 3, 0)
 
 
 def test_a_conflict_with_committed_entries_is_a_bug() -> None:
     with pytest.raises(AssertionError, match="committed"):
-        admit(TermsOnly([1, 1, 1]), 2, 0, 0, 0, frames(1, 1, 2))
+        check_append(TermsOnly([1, 1, 1]), 2, 0, 0, 0, frames(1, 1, 2))
 
 
 def test_commit_is_clamped_to_what_the_message_verified() -> None:
     """Hazard 2: as shipped, to the follower's own last entry."""
-    assert shape(admit(TermsOnly([1, 1, 1, 1]), 0, 1, 1, 4, [])) == (1, [], None, 1)
-    assert shape(admit(TermsOnly([1, 1]), 0, 2, 1, 9, frames(3, 1))) == (2, [3], None, 3)
+    assert shape(check_append(TermsOnly([1, 1, 1, 1]), 0, 1, 1, 4, [])) == (1, [], None, 1)
+    assert shape(check_append(TermsOnly([1, 1]), 0, 2, 1, 9, frames(3, 1))) == (2, [3], None, 3)
 
 
 def test_a_missing_previous_entry_asks_for_what_follows_the_end() -> None:
-    assert shape(admit(TermsOnly([1, 1]), 0, 5, 1, 0, frames(6, 1))) == ("refused", 3)
+    assert shape(check_append(TermsOnly([1, 1]), 0, 5, 1, 0, frames(6, 1))) == ("refused", 3)
 
 
 def test_a_diverged_previous_entry_asks_for_the_first_entry_of_its_term() -> None:
     """Hazard 22: one round trip per term, not per entry."""
-    assert shape(admit(TermsOnly([1, 2, 2, 2]), 0, 4, 3, 0, [])) == ("refused", 2)
+    assert shape(check_append(TermsOnly([1, 2, 2, 2]), 0, 4, 3, 0, [])) == ("refused", 2)
 
 
 def test_a_refusal_never_asks_for_committed_entries() -> None:
-    assert shape(admit(TermsOnly([1, 2, 2, 2]), 3, 4, 3, 0, [])) == ("refused", 4)
+    assert shape(check_append(TermsOnly([1, 2, 2, 2]), 3, 4, 3, 0, [])) == ("refused", 4)
 
 
 def test_what_begins_below_the_commit_index_is_taken_from_there() -> None:
-    assert shape(admit(TermsOnly([1, 1, 1]), 2, 0, 0, 3, frames(1, 1, 1, 1, 1))) == (3, [4], None, 3)
-    assert shape(admit(TermsOnly([1, 1, 1]), 3, 1, 1, 9, [])) == (3, [], None, 3)
+    assert shape(check_append(TermsOnly([1, 1, 1]), 2, 0, 0, 3, frames(1, 1, 1, 1, 1))) == (3, [4], None, 3)
+    assert shape(check_append(TermsOnly([1, 1, 1]), 3, 1, 1, 9, [])) == (3, [], None, 3)
 
 
 def test_what_begins_below_the_start_of_the_log_is_taken_from_the_commit_index() -> None:
     """Hazard 22: such a follower made the leader send None for ever."""
     log = TermsOnly([5, 5], first=100, stub_term=4)
-    assert shape(admit(log, 99, 40, 2, 101, frames(41, 2))) == (99, [], None, 99)
-    assert shape(admit(log, 100, 98, 4, 101, frames(99, 4, 5, 5, 5))) == (101, [102], None, 101)
+    assert shape(check_append(log, 99, 40, 2, 101, frames(41, 2))) == (99, [], None, 99)
+    assert shape(check_append(log, 100, 98, 4, 101, frames(99, 4, 5, 5, 5))) == (101, [102], None, 101)
 
 
 logs = st.lists(st.integers(0, 2), max_size=8).map(
@@ -129,12 +129,12 @@ def test_admission_is_what_raft_says(own: list[int], leaders: list[int], data: s
     log = TermsOnly(own)
     previous_term = leaders[previous - 1] if previous else 0
     sent = frames(previous + 1, *leaders[previous : previous + count])
-    verdict = admit(log, commit, previous, previous_term, len(leaders), sent)
+    verdict = check_append(log, commit, previous, previous_term, len(leaders), sent)
     matches = previous <= commit or (
         previous <= len(own) and (previous == 0 or own[previous - 1] == previous_term)
     )
-    assert isinstance(verdict, Admitted) == matches
-    if isinstance(verdict, Refused):
+    assert isinstance(verdict, Accepted) == matches
+    if isinstance(verdict, Rejected):
         assert commit < verdict.hint <= max(len(own), commit) + 1
         return
     after = own[: verdict.truncate_from - 1] if verdict.truncate_from is not None else own

@@ -29,7 +29,7 @@ def test_a_step_of_the_leader_s_clock(wrong_s, count, is_one_down):
         assert abs(error_s(cluster)) < 0.2
     leader.clock_ahead_s = 0.0
     cluster.run(2.0)
-    assert abs(up(leader).upkeep.retention.time_ms / 1000 - cluster.events.now) < 1.2
+    assert abs(up(leader).maintenance.retention.time_ms / 1000 - cluster.events.now) < 1.2
 
 
 def test_a_leader_that_has_started_with_a_wrong_clock(wrong_s):
@@ -44,7 +44,7 @@ def test_a_leader_that_has_started_with_a_wrong_clock(wrong_s):
     write(cluster, 1)
     cluster.run(0.5)
     up(leader).transfer.begin(wrong.name, 5.0, lambda _: None)
-    cluster.run_until(lambda: up(wrong).engine.leads)
+    cluster.run_until(lambda: up(wrong).engine.is_leader)
     outcomes = cluster.propose(wrong, 10)  # before any follower has replied
     cluster.run_until(lambda: bool(outcomes))
     assert abs(wrong.machine.time_ms / 1000 - cluster.events.now) < 0.2

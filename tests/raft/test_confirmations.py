@@ -47,8 +47,8 @@ def known() -> Confirmations:
 
 class TestRecords:
     def test_who_knows_as_much_has_not_forgotten(self, known: Confirmations) -> None:
-        assert known.why_forgotten(said(4, term=4, durable_index=50)) is None
-        assert known.why_forgotten(PeerIdentity(b"of another node.", 1, 0, life(1), 0)) is None
+        assert known.why_stale(said(4, term=4, durable_index=50)) is None
+        assert known.why_stale(PeerIdentity(b"of another node.", 1, 0, life(1), 0)) is None
 
     @pytest.mark.parametrize(
         ("identity", "why"),
@@ -60,38 +60,38 @@ class TestRecords:
         ],
     )
     def test_who_knows_less_has(self, known: Confirmations, identity: PeerIdentity, why: str) -> None:
-        assert why in str(known.why_forgotten(identity))
+        assert why in str(known.why_stale(identity))
 
     def test_a_process_forgets_nothing_while_it_runs(self, known: Confirmations) -> None:
         """Its Hello may be older than what it confirmed by another session meanwhile."""
-        assert known.why_forgotten(said(3, term=1, durable_index=0)) is None
+        assert known.why_stale(said(3, term=1, durable_index=0)) is None
 
     def test_a_verdict_on_a_directory_stays(self, known: Confirmations) -> None:
         """Though it may have got, from others, what it lacked."""
-        assert known.why_forgotten(said(4, durable_index=1)) is not None
+        assert known.why_stale(said(4, durable_index=1)) is not None
         known.add(D2, Record("n2", life(4)))
-        assert known.why_forgotten(said(4, durable_index=1)) is not None
-        assert known.why_forgotten(said(5)) is not None
+        assert known.why_stale(said(4, durable_index=1)) is not None
+        assert known.why_stale(said(5)) is not None
 
     def test_a_hello_that_comes_late_is_no_verdict_on_the_process_that_runs(
         self, known: Confirmations
     ) -> None:
-        assert known.why_forgotten(said(2)) is not None
-        assert known.why_forgotten(said(4)) is None
+        assert known.why_stale(said(2)) is not None
+        assert known.why_stale(said(4)) is None
 
     def test_a_clone_that_has_forgotten_is_no_verdict_on_the_original(self, known: Confirmations) -> None:
         """An old image of the disk was started elsewhere, under the same name, while the node goes on."""
         clone, original = said(4, durable_index=1, drawn=1), said(3)
-        assert known.why_forgotten(clone) is not None
+        assert known.why_stale(clone) is not None
         assert known.why_refuse(clone) is not None
         assert known.why_refuse(original) is None, "its session would end"
-        assert known.why_forgotten(original) is None
+        assert known.why_stale(original) is None
         for starts in (4, 5):
             restarted = said(starts)
-            assert known.why_forgotten(restarted) is None
+            assert known.why_stale(restarted) is None
             known.add(D2, Record("n2", restarted.incarnation))
             assert known.why_refuse(restarted) is None
-        assert known.why_forgotten(clone) is not None
+        assert known.why_stale(clone) is not None
 
     def test_records_are_joined_to_what_both_say(self, known: Confirmations) -> None:
         known.add(D2, Record("n2", life(4), 3, 70, 40))
@@ -102,7 +102,7 @@ class TestRecords:
     def test_what_others_tell_is_compared_with_who_is_there(self, known: Confirmations) -> None:
         """Two sessions that met in the other order: the leader's record comes after the Hello was taken."""
         there = said(4, durable_index=55)
-        assert known.why_forgotten(there) is None
+        assert known.why_stale(there) is None
         known.add(D2, Record("n2", life(4), 9))
         assert not known.take([encode(D2, Record("n2", life(4), 9, 80))], [there]), "its own, of just now"
         assert known.take([encode(D2, Record("n2", life(3), 4, 56))], [there])
@@ -111,7 +111,7 @@ class TestRecords:
     def test_a_loss_under_a_weak_policy_is_logged_once_and_is_no_reason_to_refuse(
         self, known: Confirmations
     ) -> None:
-        assert known.why_forgotten(said(4, durable_index=55)) is None
+        assert known.why_stale(said(4, durable_index=55)) is None
         assert known.take_loss(said(4, durable_index=55)) == (56, 60)
         assert known.take_loss(said(4, durable_index=55)) is None
 
@@ -268,7 +268,7 @@ def test_one_that_is_let_in_by_a_node_that_does_not_know_loses_that_session_too(
     """The leader cannot reach the old one, and tells the other follower, which had let it in."""
     shelf = Shelf()
     leader = shelf.cluster.await_leader()
-    up(shelf.other).upkeep.confirmations.keep_members({})
+    up(shelf.other).maintenance.confirmations.keep_members({})
     shelf.cluster.intercept = lambda sender, receiver, message: message.HasField("confirmations")
     shelf.old.kill()
     ways = [(leader.name, shelf.old.name), (shelf.old.name, leader.name)]
@@ -321,7 +321,8 @@ def test_a_full_disk_only_puts_the_file_off_and_is_said_once(caplog: pytest.LogC
     assert leader.running
     shelf.cluster.run_until(
         lambda: (
-            not up(leader).upkeep.parts["recorder"].busy and not up(leader).upkeep.confirmations.is_urgent
+            not up(leader).maintenance.parts["recorder"].busy
+            and not up(leader).maintenance.confirmations.is_urgent
         ),
         5.0,
     )
@@ -373,7 +374,7 @@ class PowerCuts(Cluster):
         """Do all hold and apply the same log to its end?"""
         if self.leader is None or not all(node.running for node in self.nodes.values()):
             return False
-        ends = {(up(node).engine.applied_index, up(node).journal.last_index) for node in self.nodes.values()}
+        ends = {(up(node).engine.applied_index, up(node).raft_log.last_index) for node in self.nodes.values()}
         return len(ends) == 1 and len(set(next(iter(ends)))) == 1
 
     def settle(self) -> None:
@@ -401,7 +402,7 @@ def test_after_a_power_cut_of_all_no_node_counts_as_forgetful(policy: int, seed:
         cluster.cut(0.3 + 0.4 * (number % 4))
         cluster.settle()
     for node in cluster.nodes.values():
-        assert not up(node).upkeep.confirmations.forgotten
+        assert not up(node).maintenance.confirmations.forgotten
     assert set(cluster.exits) <= ({EXIT_BUG} if policy != entry_pb2.SYNC_ALWAYS else set())
 
 
@@ -434,7 +435,7 @@ def test_what_a_majority_never_synced_is_no_reason_to_refuse_one_that_had_it(
     assert last <= up(leader).engine.commit_index
     for node in (leader, other):  # as when a segment begins; the sync under way still hangs
         node.disk_delay = None
-        up(node).upkeep.confirmations.is_urgent = True
+        up(node).maintenance.confirmations.is_urgent = True
     cluster.run(0.2)
     for node in cluster.nodes.values():
         node.kill()
@@ -450,7 +451,7 @@ def test_what_a_majority_never_synced_is_no_reason_to_refuse_one_that_had_it(
         synced.kill()
         synced.start()
         cluster.settle()
-    assert not any(up(node).upkeep.confirmations.forgotten for node in cluster.nodes.values())
+    assert not any(up(node).maintenance.confirmations.forgotten for node in cluster.nodes.values())
     assert f"{synced.name} has lost entries" in caplog.text
 
 
@@ -471,9 +472,9 @@ def test_what_was_never_committed_is_no_reason_to_refuse() -> None:
     last = up(follower).log.durable_index
     assert last == up(leader).log.last_index >= up(leader).engine.commit_index + 4
     assert (
-        up(leader).handshake.why_forgotten(up(follower).handshake.identity()) is None
+        up(leader).handshake.why_stale(up(follower).handshake.identity()) is None
     )  # it takes down what it knows just now
-    cluster.run_until(lambda: not up(leader).engine.leads)
+    cluster.run_until(lambda: not up(leader).engine.is_leader)
     cluster.heal()
     cluster.run_until(lambda: cluster.leader in others)
     cluster.run_until(lambda: up(follower).log.last_index < last, 10.0)
@@ -498,14 +499,14 @@ def test_a_node_survives_an_old_clone_of_itself() -> None:
     cluster.run(2.0)  # the others know what the node has
     clone = replace(image, incarnation=life(9, drawn=9))
     for other in others:
-        assert "has forgotten what it confirmed" in str(up(other).handshake.why_forgotten(clone))
-        up(other).roster.tell_network()  # as when the members change: sessions are judged again
+        assert "has forgotten what it confirmed" in str(up(other).handshake.why_stale(clone))
+        up(other).roster.update_network()  # as when the members change: sessions are judged again
     for _ in range(3):
         cluster.run_until(cluster.converged)
         node.kill()
         node.start()
         for other in others:
-            assert up(other).handshake.why_forgotten(clone) is not None
+            assert up(other).handshake.why_stale(clone) is not None
     cluster.run(5.0)
     assert node.running
     assert node.exit_code in (None, 0)
@@ -520,4 +521,4 @@ def test_a_refusal_is_heard_from_peers_only() -> None:
     assert refusal.HasField("hello_refused")
     with pytest.raises(Exception, match="refuses this node"):
         up(shelf.old).handshake.forget("n9", "because")
-    assert not up(shelf.old).site.hard_state.voter
+    assert not up(shelf.old).context.hard_state.voter

@@ -7,7 +7,7 @@ import pytest
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import EXIT_DIRECTORY_GONE, NotProposed
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.maintenance.maintenance import LOOK_S
+from quorumlog.raft.maintenance.maintenance import POLL_S
 from tests.simulation.node import DATA, GROUP
 from tests.simulation.script import Cluster, Node
 
@@ -42,12 +42,12 @@ def test_a_leader_acknowledges_nothing_more(count: int, path: object) -> None:
 def test_a_node_that_syncs_nothing_notices_it_too(policy: int) -> None:
     cluster, leader = started(1)
     leader.machine.sync_policy = policy
-    cluster.run(3 * LOOK_S)
+    cluster.run(3 * POLL_S)
     began = cluster.events.now
     leader.disk.delete_directory(DATA)
     cluster.run_until(lambda: not leader.running)
     assert leader.exit_code == EXIT_DIRECTORY_GONE
-    assert cluster.events.now - began < 2 * LOOK_S
+    assert cluster.events.now - began < 2 * POLL_S
     with pytest.raises((NotProposed, AssertionError)):
         cluster.propose(leader)
 
@@ -56,8 +56,8 @@ def test_the_others_go_on() -> None:
     cluster, leader = started(3)
     leader.disk.delete_directory(DATA)
     cluster.run_until(lambda: not leader.running)
-    heir = cluster.await_leader()
-    outcomes = cluster.propose(heir)
+    successor = cluster.await_leader()
+    outcomes = cluster.propose(successor)
     cluster.run_until(lambda: bool(outcomes))
     assert isinstance(outcomes[0], Committed)
     cluster.check()
@@ -69,5 +69,5 @@ def test_the_files_that_a_roll_renames_are_no_sign_of_it() -> None:
         outcomes = cluster.propose(leader, 5_000)
         cluster.run_until(lambda: bool(outcomes))  # noqa: B023
     assert all(node.replica and len(node.replica.log.bases) > 2 for node in cluster.nodes.values())
-    cluster.run(3 * LOOK_S)
+    cluster.run(3 * POLL_S)
     assert all(node.running for node in cluster.nodes.values())

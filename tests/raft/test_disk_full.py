@@ -44,9 +44,9 @@ def writes(cluster: Cluster) -> bool:
 def take_spares(node: Node) -> None:
     """Remove even the spare files, as after a start on a full disk."""
     replica = up(node)
-    for spare in list(replica.site.hard_state._ready):
+    for spare in list(replica.context.hard_state._ready):
         node.disk.unlink(spare)
-    replica.site.hard_state._ready.clear()
+    replica.context.hard_state._ready.clear()
     fill(node)
 
 
@@ -55,15 +55,18 @@ class TestElections:
         cluster = grown(segments=2)
         leader = cluster.await_leader()
         others = [node for node in cluster.nodes.values() if node is not leader]
-        cluster.run_until(lambda: all(up(node).site.hard_state.is_prepared for node in others))
+        cluster.run_until(lambda: all(up(node).context.hard_state.is_prepared for node in others))
         for node in others:
             fill(node)
         leader.kill()
-        cluster.run_until(lambda: any(up(node).engine.leads for node in others))
+        cluster.run_until(lambda: any(up(node).engine.is_leader for node in others))
         assert all(node.running for node in others)
         for node in others:
             saved = HardState(node.disk, Path("/data/group-0/term"), node.directory_id, is_new=False)
-            assert (saved.term, saved.vote) == (up(node).site.hard_state.term, up(node).site.hard_state.vote)
+            assert (saved.term, saved.vote) == (
+                up(node).context.hard_state.term,
+                up(node).context.hard_state.vote,
+            )
             assert saved.term == up(node).engine.term
 
     def test_a_node_without_any_room_neither_votes_nor_stands_and_goes_on_when_there_is_some(self) -> None:
@@ -113,14 +116,14 @@ class TestElections:
         while up(node).log.last_index - up(node).log.bases[-1] + 1 != count + rolls:
             cluster.propose(node)
             cluster.run(0.05)
-        cluster.run_until(lambda: up(node).site.hard_state.is_prepared)
+        cluster.run_until(lambda: up(node).context.hard_state.is_prepared)
         node.kill()
         node.start()
-        assert up(node).journal.next_rolls(0) == rolls
+        assert up(node).raft_log.next_rolls(0) == rolls
         fill(node)
         cluster.run(5)
         assert node.running
-        assert (up(node).engine.leads) == (not rolls), "the active segment has its space"
+        assert (up(node).engine.is_leader) == (not rolls), "the active segment has its space"
         empty(node)
         cluster.run_until(lambda: writes(cluster))
 

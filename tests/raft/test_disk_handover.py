@@ -45,7 +45,7 @@ class TestFullDisk:
         (fill if can_save_term else take_spares)(old)
         write_until_refused(cluster)
         cluster.run(0.4)
-        assert not up(old).engine.leads
+        assert not up(old).engine.is_leader
         assert writes(cluster)
         load(cluster, 5, 3000)
         assert term(cluster) == before + 1
@@ -120,7 +120,7 @@ class TestSlowDisk:
         old, before = cluster.await_leader(), term(cluster)
         old.disk_delay = (2.0, 2.0)
         load(cluster, 3.5)
-        assert up(old).site.hard_state.term == before
+        assert up(old).context.hard_state.term == before
         assert up(old).proposer.proposals.deadline() == float("inf")
 
     @pytest.mark.parametrize("sync_s", [(0.5, 0.5), (0.01, 1.0)])
@@ -166,7 +166,7 @@ class TestElections:
         sick = cluster.await_leader()
         if fault == "full":
             sick = followers(cluster)[0]
-            cluster.run_until(lambda: up(sick).site.hard_state.is_prepared)
+            cluster.run_until(lambda: up(sick).context.hard_state.is_prepared)
             fill(sick)
         else:
             sick.disk_delay = (0.5, 0.5)
@@ -177,8 +177,8 @@ class TestElections:
 
     def test_a_node_without_space_for_a_vote_promises_none_and_stands_itself(self, cluster: Cluster) -> None:
         sick = followers(cluster)[0]
-        cluster.run_until(lambda: up(sick).site.hard_state.is_prepared)
-        sick.disk.unlink(up(sick).site.hard_state._ready.pop())
+        cluster.run_until(lambda: up(sick).context.hard_state.is_prepared)
+        sick.disk.unlink(up(sick).context.hard_state._ready.pop())
         fill(sick)
         cluster.await_leader().kill()
         assert cluster.await_leader() is sick

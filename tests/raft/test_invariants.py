@@ -36,7 +36,7 @@ def test_proposals_whose_bytes_are_never_given_back(monkeypatch: pytest.MonkeyPa
 
 def test_a_leader_that_counts_entries_that_no_node_has(monkeypatch: pytest.MonkeyPatch) -> None:
     def count(self: Leader, progress: Progress) -> None:
-        progress.counted = self._journal.last_index + 1
+        progress.counted = self._raft_log.last_index + 1
 
     cluster = Cluster(3)
     cluster.start()

@@ -65,7 +65,7 @@ def test_it_begins_near_the_end_and_ends_with_everything() -> None:
     assert began == up(cluster.await_leader()).log.newest_state
     cluster.run_until(lambda: is_voter(cluster), 60.0)
     assert up(joining).log.first_index == 1
-    assert not up(joining).site.lacks_files
+    assert not up(joining).context.lacks_files
     assert joining.machine.base == began, "entries that it has as files were applied one by one"
     check_files(cluster)
     cluster.check()
@@ -85,11 +85,11 @@ def test_it_does_not_vote_before_it_has_all_files() -> None:
     cluster.run_until(lambda: up(joining).log.first_index > 1)
     for node in cluster.nodes.values():
         if node is not joining:
-            up(node).upkeep.segment_server.on_request = lambda *_: None  # type: ignore[method-assign]
+            up(node).maintenance.segment_server.on_request = lambda *_: None  # type: ignore[method-assign]
     cluster.run(RETRY_S)
     write(cluster, 3)
     assert not is_voter(cluster)
-    assert up(joining).site.lacks_files
+    assert up(joining).context.lacks_files
 
 
 def test_segments_that_retention_drops_meanwhile_are_not_missed() -> None:
@@ -125,8 +125,8 @@ def test_whatever_dies_meanwhile_it_gets_there(seed: int) -> None:
 def test_files_that_have_not_joined_are_gone_after_a_restart() -> None:
     cluster = filled()
     joining, _ = begin_joining(cluster)
-    cluster.run_until(lambda: up(joining).upkeep.completer._front is not None)
-    front = up(joining).upkeep.completer._front
+    cluster.run_until(lambda: up(joining).maintenance.backfiller._front is not None)
+    front = up(joining).maintenance.backfiller._front
     assert front is not None
     cluster.run_until(lambda: bool(front.headers))
     joining.kill()
@@ -144,17 +144,17 @@ def test_files_that_retention_has_passed_are_removed(monkeypatch: pytest.MonkeyP
     cluster = filled()
     monkeypatch.setattr(Front, "is_whole", False)
     joining, _ = begin_joining(cluster)
-    cluster.run_until(lambda: up(joining).upkeep.completer._front is not None)
-    front = up(joining).upkeep.completer._front
+    cluster.run_until(lambda: up(joining).maintenance.backfiller._front is not None)
+    front = up(joining).maintenance.backfiller._front
     assert front is not None
     cluster.run_until(lambda: bool(front.headers))
     # The others have dropped the segments that are still to come.
     monkeypatch.setattr(segment_server.SegmentServer, "on_request", lambda *_: None)
-    up(joining).site.machine.log_start = front.joins  # type: ignore[misc]
+    up(joining).context.machine.log_start = front.joins  # type: ignore[misc]
     cluster.run(60.0)
     names = {path.name[:20] for path in joining.disk.names if path.suffix == ".log"}
     assert {int(name) for name in names if name.isdigit()} == set(up(joining).log.bases)
-    assert up(joining).upkeep.completer._front is None
+    assert up(joining).maintenance.backfiller._front is None
 
 
 def test_a_state_that_did_not_come_is_fetched_later(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -199,7 +199,7 @@ def test_a_new_node_asks_for_many_pieces_at_once(monkeypatch: pytest.MonkeyPatch
         monkeypatch.setattr(module, "CHUNK_BYTES", 1 << 10)
     cluster = filled()
     joining, _ = begin_joining(cluster)
-    pieces = up(joining).upkeep.completer._runner._pieces
+    pieces = up(joining).maintenance.backfiller._runner._chunks
     most = 0
 
     def has_joined() -> bool:
@@ -208,7 +208,7 @@ def test_a_new_node_asks_for_many_pieces_at_once(monkeypatch: pytest.MonkeyPatch
         return is_voter(cluster)
 
     cluster.run_until(has_joined, 60.0)
-    assert most == script_runner.PIECES_OF_LEARNERS
+    assert most == script_runner.LEARNER_CHUNKS
     check_files(cluster)
     cluster.check()
 
@@ -221,7 +221,7 @@ def test_a_segment_is_checked_while_it_arrives(
     """The check never takes missing bytes for damage. A bit that flips on the way costs one attempt."""
     for module in ("raft.maintenance.script_runner", "raft.maintenance.segment_server"):
         monkeypatch.setattr(f"quorumlog.{module}.CHUNK_BYTES", 1 << 9)
-    for name in ("copy.SYNC_BYTES", "check.PIECE_BYTES", "front.PIECE_BYTES"):
+    for name in ("copy.SYNC_BYTES", "check.CHUNK_BYTES", "front.CHUNK_BYTES"):
         monkeypatch.setattr(f"quorumlog.storage.{name}", 1 << 12)
     read, flips = segment_server.ServedFile.read, [9 << 9] if is_damaged else []
 

@@ -114,7 +114,7 @@ class TestPreVote:
     def test_a_request_without_need_is_ignored_while_the_leader_is_heard(self, cluster: Cluster) -> None:
         leader = settled(cluster)
         node, other = others(cluster, leader)
-        last = up(other).journal[-1]
+        last = up(other).raft_log[-1]
         term = up(node).engine.term
         request = RequestVote(last_log_index=last[1], last_log_term=last[2])
         message = PeerMessage(term=term + 1, request_vote=request)

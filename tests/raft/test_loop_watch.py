@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorumlog.raft.base.alarms import Alarm
-from quorumlog.raft.event_loop import BLOCKED_S, CALM_S, LOOK_S, LoopWatch
+from quorumlog.raft.event_loop import BLOCKED_S, CALM_S, POLL_S, LoopWatch
 
 
 class Loop:
@@ -67,10 +67,10 @@ def test_it_measures_how_late_each_wake_is(loop: Loop, watch: LoopWatch) -> None
 def test_the_alarm_stays_until_the_loop_has_been_calm_for_a_while(loop: Loop, watch: LoopWatch) -> None:
     loop.wake(BLOCKED_S)
     assert loop.raised == {Alarm.LOOP_BLOCKED}
-    for _ in range(int(CALM_S / LOOK_S) - 1):
+    for _ in range(int(CALM_S / POLL_S) - 1):
         loop.wake()
     loop.wake(BLOCKED_S / 2)  # not calm: it begins again
-    for _ in range(int(CALM_S / LOOK_S) - 1):
+    for _ in range(int(CALM_S / POLL_S) - 1):
         loop.wake()
     assert loop.raised
     loop.wake()

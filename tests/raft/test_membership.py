@@ -217,13 +217,13 @@ class TestAdding:
         for _ in range(20):
             assert isinstance(write(cluster, leader), Committed)
         node = join(cluster, "n4")
-        assert not up(node).site.hard_state.voter
+        assert not up(node).context.hard_state.voter
         outcomes = add(cluster, leader, "n4")
         cluster.run_until(lambda: bool(outcomes))
         assert isinstance(outcomes[0], Committed)
         assert "n4" in up(leader).members.current.members
         cluster.run_until(lambda: is_voter(cluster, "n4"))
-        cluster.run_until(lambda: up(node).site.hard_state.voter)
+        cluster.run_until(lambda: up(node).context.hard_state.voter)
         cluster.run_until(cluster.converged)
         # Four voters: with two of them gone nothing is acknowledged any more.
         for name in sorted({"n1", "n2", "n3"} - {leader.name}):
@@ -258,9 +258,11 @@ class TestAdding:
         leader.kill()
         cluster.intercept = lambda sender, receiver, message: message.HasField("append_reply")
         cluster.run_until(
-            lambda: any(node.running and up(node).engine.leads for node in cluster.nodes.values())
+            lambda: any(node.running and up(node).engine.is_leader for node in cluster.nodes.values())
         )
-        candidate = next(node for node in cluster.nodes.values() if node.running and up(node).engine.leads)
+        candidate = next(
+            node for node in cluster.nodes.values() if node.running and up(node).engine.is_leader
+        )
         with pytest.raises(MembershipRefused, match="first entry"):
             add(cluster, candidate, "n4")
 
@@ -340,30 +342,30 @@ class TestRemoving:
     def test_a_new_leader_listens_before_it_says_who_answers(self, cluster: Cluster) -> None:
         """It may commit its first entry with one voter, and be asked to remove that one at once."""
         old = settled(cluster)
-        heir, silent = (node for node in cluster.nodes.values() if node is not old)
+        successor, silent = (node for node in cluster.nodes.values() if node is not old)
         cluster.intercept = lambda sender, receiver, message: (
             sender == silent.name and message.HasField("append_reply")
         )
-        up(old).transfer.begin(heir.name, 5.0, lambda outcome: None)
-        cluster.run_until(lambda: up(heir).engine.has_taken_over)
-        assert up(heir).changes.is_listening
+        up(old).transfer.begin(successor.name, 5.0, lambda outcome: None)
+        cluster.run_until(lambda: up(successor).engine.is_leader_ready)
+        assert up(successor).changes.awaits_first_replies
         with pytest.raises(MembershipRefused, match="no majority"):
-            remove(cluster, heir, old.name)
+            remove(cluster, successor, old.name)
         cluster.intercept = None
-        cluster.run_until(lambda: not up(heir).changes.is_listening)
-        outcomes = remove(cluster, heir, old.name)
+        cluster.run_until(lambda: not up(successor).changes.awaits_first_replies)
+        outcomes = remove(cluster, successor, old.name)
         cluster.run_until(lambda: bool(outcomes))
         assert isinstance(outcomes[0], Committed)
 
     def test_who_stays_silent_is_not_waited_for_long(self, cluster: Cluster) -> None:
         old = settled(cluster)
-        heir, silent = (node for node in cluster.nodes.values() if node is not old)
+        successor, silent = (node for node in cluster.nodes.values() if node is not old)
         cluster.intercept = lambda sender, receiver, message: (
             sender == silent.name and message.HasField("append_reply")
         )
-        up(old).transfer.begin(heir.name, 5.0, lambda outcome: None)
-        cluster.run_until(lambda: up(heir).engine.has_taken_over)
-        cluster.run_until(lambda: not up(heir).changes.is_listening, seconds=2.0)
+        up(old).transfer.begin(successor.name, 5.0, lambda outcome: None)
+        cluster.run_until(lambda: up(successor).engine.is_leader_ready)
+        cluster.run_until(lambda: not up(successor).changes.awaits_first_replies, seconds=2.0)
 
     def test_a_cluster_of_two_shrinks_to_one_that_goes_on(self) -> None:
         """Hazard 3: a cluster may become one of a single node while it runs."""
@@ -387,7 +389,7 @@ class TestWipedNodes:
         wipe(cluster, victim)
         cluster.run(5.0)
         assert cluster.connection(leader.name, victim.name) is None
-        assert not up(victim).site.hard_state.voter
+        assert not up(victim).context.hard_state.voter
         assert "the data directory is empty" in str(up(victim).handshake.why_not_voting())
         assert "remove" in str(up(leader).handshake.why_refuse(victim.name, up(victim).handshake.identity()))
         outcomes = remove(cluster, leader, victim.name)
@@ -458,7 +460,7 @@ def test_nodes_of_another_cluster_of_the_same_name_get_no_session(cluster: Clust
     assert node.handshake.why_refuse("n1", replace(peer, birth_id=b"b" * 16)) is None, (
         "it does not know its own yet"
     )
-    node.site.machine.birth_id = b"a" * 16
+    node.context.machine.birth_id = b"a" * 16
     assert "another cluster of the same name" in str(
         node.handshake.why_refuse("n1", replace(peer, birth_id=b"b" * 16))
     )
@@ -473,7 +475,7 @@ def test_the_only_voter_refuses_a_stranger_before_it_has_elected_itself() -> Non
     node = settled(alone)
     node.kill()
     node.start()
-    assert not up(node).engine.leads
+    assert not up(node).engine.is_leader
     stranger = replace(up(node).handshake.identity(), directory_id=b"d" * 16, configuration=99)
     assert "not a member" in str(up(node).handshake.why_refuse("n2", stranger))
 
@@ -497,11 +499,11 @@ def test_a_new_leader_ends_its_session_with_an_unproved_learner(
     monkeypatch.setattr(learner.handshake, "identity", lambda: foreign)
     add(cluster, leader, "n4")
     cluster.run(5.0)
-    assert len(learner.site.peers.sessions) == 2, "only the leader refuses it"
+    assert len(learner.context.peers.sessions) == 2, "only the leader refuses it"
     leader.kill()
     cluster.run(10.0)
     assert cluster.leader is not None
-    assert learner.journal.last_index == 0
+    assert learner.raft_log.last_index == 0
 
 
 def test_a_learner_of_an_older_release_must_begin_empty(cluster: Cluster) -> None:
@@ -515,7 +517,7 @@ def test_a_learner_of_an_older_release_must_begin_empty(cluster: Cluster) -> Non
     assert handshake.why_refuse("n4", filled) is None, "it reconnects while it catches up"
     other = replace(filled, directory_id=b"e" * 16)
     assert "another cluster" in str(handshake.why_refuse("n4", other))
-    up(leader).site.machine.birth_id = b"a" * 16
+    up(leader).context.machine.birth_id = b"a" * 16
     assert handshake.why_refuse("n4", replace(other, birth_id=b"a" * 16)) is None
 
 
@@ -528,7 +530,7 @@ def test_only_a_voter_s_log_may_begin_with_another_configuration(cluster: Cluste
     assert ours.logged_birth_id == node.handshake.identity().logged_birth_id != b""
     other = replace(ours, logged_birth_id=b"b" * 16)
     add(cluster, leader, "n4")
-    cluster.run_until(lambda: node.site.members.is_learner("n4"))
+    cluster.run_until(lambda: node.context.members.is_learner("n4"))
     assert node.handshake.why_refuse(voter, other) is None
     assert node.handshake.why_refuse("n4", ours) is None
     assert "another cluster" in str(node.handshake.why_refuse("n4", other))
@@ -554,7 +556,9 @@ def test_nodes_that_join_later_found_nothing_with_the_first(seed: int) -> None:
     cluster.nodes[late].start()
     leader = settled(cluster)
     assert set(up(leader).members.current.members) == set(first)
-    assert [name for name in cluster.names if up(cluster.nodes[name]).site.hard_state.voter] == sorted(first)
+    assert [name for name in cluster.names if up(cluster.nodes[name]).context.hard_state.voter] == sorted(
+        first
+    )
     for name in ("n4", "n5"):
         cluster.run_until(lambda: not up(cluster.await_leader()).changes.is_pending)
         outcomes = add(cluster, cluster.await_leader(), name)

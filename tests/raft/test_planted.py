@@ -29,7 +29,7 @@ def test_a_node_that_hears_its_leader_would_vote_for_no_other_node(cluster: Clus
     """Row 33: a node that alone has lost the leader must not take it from the others."""
     leader = settled(cluster)
     first, second = others(cluster, leader)
-    asked = question(cluster, up(leader).journal.last_index + 9, up(leader).engine.term)
+    asked = question(cluster, up(leader).raft_log.last_index + 9, up(leader).engine.term)
     assert not up(first).election.answer(second.name, asked).granted
     leader.kill()
     cluster.run(0.01)
@@ -41,7 +41,7 @@ def test_a_node_would_not_vote_for_a_log_that_lacks_its_entries(cluster: Cluster
     commit(cluster, leader)
     cluster.run_until(cluster.converged)
     first, second = others(cluster, leader)
-    index, term = up(first).journal.last_index, up(leader).engine.term
+    index, term = up(first).raft_log.last_index, up(leader).engine.term
     asked = question(cluster, index - 1, term)
     older = question(cluster, index + 9, term - 1)
     level = question(cluster, index, term)
@@ -60,7 +60,7 @@ def test_a_claim_dies_with_its_term(cluster: Cluster) -> None:
     cluster.propose(leader)
     cluster.run(0.02)
     replica = up(follower)
-    assert replica.log.durable_index < replica.journal.last_index
+    assert replica.log.durable_index < replica.raft_log.last_index
     term = replica.engine.term
     claims: list[AppendReply] = []
 
@@ -70,7 +70,7 @@ def test_a_claim_dies_with_its_term(cluster: Cluster) -> None:
         return receiver == follower.name  # no leader speaks to it in the new term
 
     cluster.intercept = intercept
-    index = replica.journal.last_index
+    index = replica.raft_log.last_index
     replica.engine.adopt_term(term + 1, leader.name)
     cluster.run_until(lambda: replica.log.durable_index >= index, seconds=0.6)
     cluster.run(0.01)
@@ -123,7 +123,7 @@ def test_an_answer_counts_for_the_question_that_it_answers(cluster: Cluster) -> 
 
 
 def test_a_piece_that_comes_twice_is_taken_once(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshot, "PIECE_BYTES", 10)
+    monkeypatch.setattr(snapshot, "CHUNK_BYTES", 10)
     pieces = Pieces(cluster)
     _, _, away = left_behind(cluster)
     repeated: list[int] = []
@@ -159,4 +159,4 @@ def test_an_entry_that_is_not_committed_is_not_held_against_a_node(cluster: Clus
     cluster.isolate(leader.name)
     cluster.propose(leader)
     cluster.run_until(lambda: up(leader).log.durable_index > committed)
-    assert max(each.weak_index for each in up(leader).upkeep.exchange.take_down()) == committed
+    assert max(each.weak_index for each in up(leader).maintenance.exchange.record_progress()) == committed

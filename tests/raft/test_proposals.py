@@ -46,7 +46,7 @@ def test_small_commands_wait_for_the_round_before_large_ones_do_not(
     proposals.proposed(1, 1, proposals.next_group(), 0)
     caller.offer()
     assert proposals.next_group() == []
-    caller.offer(module.HASTE_BYTES)
+    caller.offer(module.PIPELINE_BYTES)
     assert len(proposals.next_group()) == 2
 
 
@@ -152,7 +152,7 @@ def test_an_index_that_comes_again_in_another_term_is_another_entry(
 ) -> None:
     caller.offer()
     proposals.proposed(7, 1, proposals.next_group(), 0)
-    caller.offer(module.HASTE_BYTES)
+    caller.offer(module.PIPELINE_BYTES)
     proposals.proposed(7, 2, proposals.next_group(), 0)
     proposals.dropped(7, 1)
     proposals.committed(7, 2, ["ok"], 0)
@@ -163,7 +163,7 @@ def test_what_a_new_leadership_finds_gone_from_its_log_is_unknown(
     proposals: ProposalSet, caller: Caller
 ) -> None:
     for index in (5, 6, 7):
-        caller.offer(module.HASTE_BYTES)
+        caller.offer(module.PIPELINE_BYTES)
         proposals.proposed(index, 1, proposals.next_group(), 0)
     proposals.forget_beyond(5)
     assert [type(outcome) for outcome in caller.outcomes] == [OutcomeUnknown, OutcomeUnknown]

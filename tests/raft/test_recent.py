@@ -101,7 +101,7 @@ def write(cluster: Cluster, count: int) -> None:
 
 def cost(node: Node) -> int:
     assert node.replica is not None
-    return node.replica.journal._recent.cost
+    return node.replica.raft_log._recent.cost
 
 
 def test_memory_shrinks_again_on_every_node_when_all_have_all() -> None:

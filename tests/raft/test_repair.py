@@ -105,7 +105,7 @@ class TestRepair:
         node = follower(cluster)
         spoil(node, SealedFile(up(node).log.bases[2], "log"))
         notice(node)
-        pieces = up(node).upkeep.repairer._runner._pieces
+        pieces = up(node).maintenance.repairer._runner._chunks
         seen: set[int] = set()
         cluster.run_until(lambda: seen.add(len(pieces)) or is_whole(node))
         assert max(seen) == 1
@@ -219,9 +219,9 @@ class TestRepair:
         file = SealedFile(up(node).log.bases[1], "log")
         before = content(node, file)
         spoil(node, file)
-        cluster.run_until(lambda: up(node).upkeep.scrubber.status.found == 1)
+        cluster.run_until(lambda: up(node).maintenance.scrubber.status.found == 1)
         cluster.run_until(lambda: is_whole(node) and content(node, file) == before)
-        assert up(node).upkeep.scrubber.status.walks >= 1
+        assert up(node).maintenance.scrubber.status.walks >= 1
 
     @pytest.mark.integration
     def test_the_scrub_keeps_to_its_rate_and_period(self) -> None:
@@ -233,12 +233,12 @@ class TestRepair:
         total = sum(each.size_bytes for each in up(node).log.segments if not each.is_active)
         least = total / 50_000
         began = cluster.events.now
-        cluster.run_until(lambda: up(node).upkeep.scrubber.status.walks == 1, 60)
+        cluster.run_until(lambda: up(node).maintenance.scrubber.status.walks == 1, 60)
         assert cluster.events.now - began >= 0.7 * least
         cluster.run(began + 59 - cluster.events.now)
-        assert up(node).upkeep.scrubber.status.walks == 1
+        assert up(node).maintenance.scrubber.status.walks == 1
         cluster.run(2 * least + 5)
-        assert up(node).upkeep.scrubber.status.walks == 2
+        assert up(node).maintenance.scrubber.status.walks == 2
 
 
 class TestPeers:
@@ -338,16 +338,16 @@ class TestPeers:
         assert content(node, file) == before
         notice(node)
         cluster.intercept = lambda sender, receiver, message: message.HasField("fetch_segment")
-        cluster.run_until(lambda: replica.upkeep.repairer._runner._request is not None)
-        request = replica.upkeep.repairer._runner._request
+        cluster.run_until(lambda: replica.maintenance.repairer._runner._request is not None)
+        request = replica.maintenance.repairer._runner._request
         assert request is not None
         for size, data in ((1 << 40, b"x" * CHUNK_BYTES + b"y"), (3, b"abcd"), (5, b"")):
             chunk = SegmentChunk(base=file.base, file=SEGMENT_LOG, size=size)
             session = replica.peers.sessions[request.peer_id]
             replica.receive(request.peer_id, session, PeerMessage(segment_chunk=chunk), data)
             cluster.run(RETRY_S + 0.1)
-            cluster.run_until(lambda: replica.upkeep.repairer._runner._request is not None, 2 * RETRY_S)
-            request = replica.upkeep.repairer._runner._request
+            cluster.run_until(lambda: replica.maintenance.repairer._runner._request is not None, 2 * RETRY_S)
+            request = replica.maintenance.repairer._runner._request
             assert request is not None
         assert list(replica.log.fenced) == [file]
 
@@ -437,9 +437,9 @@ class TestCrashes:
         file = SealedFile(up(node).log.bases[0], "log")
         spoil(node, file)
         notice(node)
-        cluster.run_until(lambda: up(node).upkeep.repairer.repairing == file, step_s=0.0005)
+        cluster.run_until(lambda: up(node).maintenance.repairer.repairing == file, step_s=0.0005)
         up(node).log.drop_before(up(node).log.bases[1])
-        cluster.run_until(lambda: up(node).upkeep.repairer.repairing is None)
+        cluster.run_until(lambda: up(node).maintenance.repairer.repairing is None)
         assert is_whole(node)
         cluster.run(0.5)
         assert not [each for each in node.disk.names if "copy" in each.name]
@@ -467,7 +467,7 @@ class TestApplying:
         outcome = cluster.propose(cluster.await_leader())
         cluster.run_until(lambda: bool(outcome))
         cluster.run_until(
-            lambda: up(node).journal.last_index == up(cluster.await_leader()).journal.last_index
+            lambda: up(node).raft_log.last_index == up(cluster.await_leader()).raft_log.last_index
         )
         cluster.intercept = None
         cluster.run_until(cluster.converged, 60)
@@ -517,7 +517,7 @@ class TestApplying:
         index = replica.log.last_index
         for suffix in ("log",):
             spoil(node, SealedFile(replica.log.bases[-1], suffix), position=4096 + 60)
-        replica.journal._recent.clear()
+        replica.raft_log._recent.clear()
         index = replica.log.bases[-1]
         with pytest.raises(Fatal) as caught:
             replica.applier._apply(index)
@@ -552,7 +552,7 @@ def test_a_follower_that_lacks_what_its_leader_has_fenced_waits_for_the_repair()
     spoil(leader, SealedFile(first, "log"))
     notice(leader)
     cluster.intercept = lambda sender, receiver, message: message.HasField("segment_chunk")
-    up(leader).journal._recent.clear()
+    up(leader).raft_log._recent.clear()
     term = up(leader).engine.term
     cluster.names.append("n4")
     behind = cluster.nodes["n4"] = Node(cluster, "n4")

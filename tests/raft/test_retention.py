@@ -253,7 +253,7 @@ def test_a_follower_that_is_away_is_not_waited_for() -> None:
     cluster.isolate(away.name)
     write(cluster, 120)
     cluster.run(3.0)
-    assert up(leader).log.first_index > up(away).journal.last_index
+    assert up(leader).log.first_index > up(away).raft_log.last_index
     cluster.heal()
     cluster.run_until(cluster.converged)
     assert up(away).log.first_index > 1
@@ -269,7 +269,7 @@ def test_who_has_not_written_the_state_yet_drops_when_it_has() -> None:
     write(cluster, 60)
     cluster.run(5.0)
     assert up(leader).log.first_index > up(late).log.first_index == 1
-    assert up(late).site.machine.log_start == up(leader).site.machine.log_start
+    assert up(late).context.machine.log_start == up(leader).context.machine.log_start
     write(cluster, 120)
     cluster.run(10.0)
     cluster.run_until(cluster.converged)

@@ -41,9 +41,9 @@ class TestElections:
         node, other = others(cluster, leader)
         leader.kill()
         cluster.run(0.01)  # both know
-        _, index, term = up(other).journal[-1]
+        _, index, term = up(other).raft_log[-1]
         question = PreVote(next_term=up(other).engine.term + 1, last_log_index=index, last_log_term=term)
-        up(node).engine.stand()
+        up(node).engine.campaign()
         term = up(node).engine.term
         up(node).receive(
             other.name,
@@ -140,7 +140,7 @@ class TestWeakSyncPolicies:
         for node in (leader, other):
             node.kill(power_loss=True)
             node.start()
-        assert {up(node).journal.last_index for node in (leader, other)} < {*range(committed)}
+        assert {up(node).raft_log.last_index for node in (leader, other)} < {*range(committed)}
         cluster.isolate(witness.name)
         cluster.forget()  # the lost entries are no violation
         for _ in range(1 + more):
@@ -150,7 +150,7 @@ class TestWeakSyncPolicies:
         with pytest.raises(AssertionError, match="weak sync policy"):
             cluster.run(10.0)
         cluster.forgive()
-        assert up(leader).engine.leads
+        assert up(leader).engine.is_leader
         witness.start()
         cluster.run_until(lambda: cluster.leader is leader and cluster.converged())
         cluster.check()
@@ -240,11 +240,11 @@ class TestMembers:
         node.members = {"n4": "n4:1"}
         cluster.judges_all = False  # two clusters
         node.start()
-        cluster.run_until(lambda: up(node).engine.has_taken_over)
+        cluster.run_until(lambda: up(node).engine.is_leader_ready)
         outcomes = add(cluster, leader, "n4")
         cluster.run_until(lambda: bool(outcomes))
         cluster.run(10.0)
-        assert up(node).engine.has_taken_over
+        assert up(node).engine.is_leader_ready
         assert (cluster.leader, up(leader).engine.term) == (leader, term)
         assert isinstance(write(cluster, leader), Committed)
 

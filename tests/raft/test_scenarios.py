@@ -53,7 +53,7 @@ class TestOrdinaryDays:
         assert [result.index for result in results] == sorted(result.index for result in results)
         cluster.run_until(cluster.converged)
         cluster.check()
-        assert all(len(up(node).journal) > 5 for node in cluster.nodes.values())
+        assert all(len(up(node).raft_log) > 5 for node in cluster.nodes.values())
 
     @pytest.mark.parametrize("count", [1, 2, 5])
     def test_clusters_of_other_sizes(self, count: int) -> None:
@@ -98,10 +98,10 @@ class TestOrdinaryDays:
     def test_what_waits_shares_an_entry(self, cluster: Cluster) -> None:
         """Hazards 16 and 20: few, large entries; no wait when nothing is under way."""
         leader = cluster.await_leader()
-        before = up(leader).journal.last_index
+        before = up(leader).raft_log.last_index
         outcomes = [cluster.propose(leader) for _ in range(100)]
         cluster.run_until(lambda: all(outcomes))
-        assert up(leader).journal.last_index - before <= 3
+        assert up(leader).raft_log.last_index - before <= 3
         cluster.check()
 
     def test_a_follower_with_waiting_readers_gets_the_commit_index_at_once(self, cluster: Cluster) -> None:
@@ -129,11 +129,13 @@ class TestOrdinaryDays:
         committed(cluster, leader)
         cluster.run(0.3)  # the entry that binds the nodes to their directories is on disk, too
         leader.disk_delay = (0.004, 0.004)
-        before = up(leader).site.stages.total.cumulative()
+        before = up(leader).context.stages.total.cumulative()
         committed(cluster, leader, 10)
         took = {
             bound: now - then
-            for (bound, then), (_, now) in zip(before, up(leader).site.stages.total.cumulative(), strict=True)
+            for (bound, then), (_, now) in zip(
+                before, up(leader).context.stages.total.cumulative(), strict=True
+            )
         }
         assert (took["0.0025"], took["0.005"]) == (0, 10)
 
@@ -145,11 +147,11 @@ class TestTruncation:
         committed(cluster, leader, 5)
         cluster.run_until(cluster.converged)
         follower = up(followers_of(cluster, leader)[0])
-        last = follower.journal.last_index
-        late = AppendEntries(previous_index=1, previous_term=follower.journal.term_at(1), commit_index=0)
+        last = follower.raft_log.last_index
+        late = AppendEntries(previous_index=1, previous_term=follower.raft_log.term_at(1), commit_index=0)
         message = PeerMessage(term=follower.engine.term, append_entries=late)
         follower.receive(leader.name, cluster.session(follower.config.node_id, leader.name), message, None)
-        assert follower.journal.last_index == last
+        assert follower.raft_log.last_index == last
 
     def test_a_deposed_leaders_tail_is_replaced_and_its_callers_are_told(self, cluster: Cluster) -> None:
         """Row 30: a suffix that no majority has is never acknowledged."""
@@ -172,7 +174,7 @@ class TestTruncation:
     def test_truncation_at_or_below_the_commit_index_is_a_bug(self, cluster: Cluster) -> None:
         leader = cluster.await_leader()
         committed(cluster, leader)
-        journal = up(leader).journal
+        journal = up(leader).raft_log
         with pytest.raises(AssertionError, match="committed"):
             journal.truncate_from(up(leader).engine.commit_index, up(leader).engine.commit_index)
 
@@ -244,7 +246,7 @@ class TestDurability:
         follower = followers_of(cluster, leader)[0]
         outcome = cluster.propose(leader)
         progress = up(leader).leader.progress[follower.name]
-        index = up(leader).journal.last_index + 1
+        index = up(leader).raft_log.last_index + 1
         cluster.run(0.0001)
         reply = AppendReply(outcome=AppendReply.MATCHED, index=index)
         stale = PeerMessage(term=up(leader).engine.term - 1, append_reply=reply)
@@ -264,7 +266,7 @@ class TestDurability:
         cluster.run(0.0)
         progress = up(leader).leader.progress[follower.name]
         before = progress.match
-        reply = AppendReply(outcome=AppendReply.MATCHED, index=up(leader).journal.last_index)
+        reply = AppendReply(outcome=AppendReply.MATCHED, index=up(leader).raft_log.last_index)
         late = PeerMessage(term=up(leader).engine.term, append_reply=reply)
         up(leader).receive(follower.name, older, late, None)
         assert progress.match == before
@@ -277,7 +279,7 @@ class TestDurability:
         follower.disk_delay = (0.25, 0.25)
         cluster.propose(leader)
         cluster.run(0.02)
-        assert up(follower).log.durable_index < up(follower).journal.last_index
+        assert up(follower).log.durable_index < up(follower).raft_log.last_index
         claims: list[AppendReply] = []
         is_silent = True
 
@@ -289,7 +291,7 @@ class TestDurability:
         cluster.disconnect(leader.name, follower.name)
         cluster.intercept = intercept
         cluster.run_until(lambda: cluster.connection(leader.name, follower.name) is not None)
-        index = up(follower).journal.last_index
+        index = up(follower).raft_log.last_index
         # Not an election timeout: the leader is silent in this session.
         cluster.run_until(lambda: up(follower).log.durable_index >= index, seconds=0.6)
         cluster.run(0.01)
@@ -321,15 +323,15 @@ class TestDurability:
         """Hazard 3 (seen): a sync finishing over a truncation."""
         old = cluster.await_leader()
         cluster.run_until(cluster.converged)
-        base, term = up(old).journal.last_index, up(old).engine.term
+        base, term = up(old).raft_log.last_index, up(old).engine.term
         old.disk_delay = (3.0, 3.0)
         cluster.isolate(old.name)
         cluster.propose(old)
         cluster.run(0.1)  # written and its sync begun
-        assert up(old).log.durable_index == base < up(old).journal.last_index
+        assert up(old).log.durable_index == base < up(old).raft_log.last_index
         cluster.run_until(lambda: cluster.leader not in (None, old))
         cluster.heal()
-        cluster.run_until(lambda: up(old).journal.term_at(base + 1) not in (None, term), seconds=2.5)
+        cluster.run_until(lambda: up(old).raft_log.term_at(base + 1) not in (None, term), seconds=2.5)
         assert up(old).log.durable_index == base
         cluster.run_until(cluster.converged, seconds=60.0)
         cluster.check()
@@ -397,9 +399,9 @@ class TestCommit:
         cluster.run_until(cluster.converged)
         node = followers_of(cluster, leader)[0]
         follower = up(node)
-        last, term = follower.journal.last_index, follower.engine.term
+        last, term = follower.raft_log.last_index, follower.engine.term
         message = AppendEntries(
-            previous_index=last, previous_term=follower.journal.term_at(last), commit_index=last + 9
+            previous_index=last, previous_term=follower.raft_log.term_at(last), commit_index=last + 9
         )
         follower.receive(
             leader.name,
@@ -426,7 +428,7 @@ class TestCommit:
         cluster.isolate(leader.name)
         outcome = cluster.propose(leader, timeout_s=10.0)
         cluster.run(2.0)
-        assert not up(leader).engine.leads
+        assert not up(leader).engine.is_leader
         cluster.run(10.0)
         assert not any(isinstance(result, Committed) for result in outcome)
         assert isinstance(outcome[0], OutcomeUnknown)
@@ -635,7 +637,7 @@ class TestWhatAReviewFound:
         victim = followers_of(cluster, leader)[0]
         victim.kill(power_loss=True)
         victim.start()
-        cluster.run_until(lambda: up(victim).journal.last_index == up(leader).journal.last_index)
+        cluster.run_until(lambda: up(victim).raft_log.last_index == up(leader).raft_log.last_index)
         assert cluster.leader is leader
 
     def test_a_deposed_leader_with_a_full_disk_gives_up_its_tail_and_rejoins(self, cluster: Cluster) -> None:

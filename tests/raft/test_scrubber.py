@@ -23,7 +23,7 @@ def restart(node):
 
 
 def status(node):
-    return up(node).upkeep.scrubber.status
+    return up(node).maintenance.scrubber.status
 
 
 def test_short_runs_add_up_to_a_walk():

@@ -54,7 +54,7 @@ def left_behind(cluster: Cluster, entries: int = 60) -> tuple[Node, Node, Node]:
     write(cluster, entries)
     cluster.run(1.0)
     assert drop(leader) == drop(other)
-    assert up(leader).log.first_index > up(away).journal.last_index + 1
+    assert up(leader).log.first_index > up(away).raft_log.last_index + 1
     return leader, other, away
 
 
@@ -141,7 +141,7 @@ class Pieces:
 @pytest.fixture
 def pieces(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Pieces:
     """States go out in pieces so small that they are many."""
-    monkeypatch.setattr(snapshot, "PIECE_BYTES", 10)
+    monkeypatch.setattr(snapshot, "CHUNK_BYTES", 10)
     return Pieces(cluster)
 
 
@@ -187,7 +187,7 @@ def test_an_install_survives_the_death_of_either_node_at_any_piece(victim: str, 
         cluster = Cluster(3, seed=number)
         cluster.start()
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(snapshot, "PIECE_BYTES", 10)
+            patch.setattr(snapshot, "CHUNK_BYTES", 10)
             pieces = Pieces(cluster)
             leader, _, away = left_behind(cluster)
             node = leader if victim == "sender" else away
@@ -217,11 +217,11 @@ def test_a_piece_that_is_lost_comes_again(cluster: Cluster, pieces: Pieces) -> N
 def test_a_corrupt_piece_is_found_out_and_the_state_fetched_again(cluster: Cluster, pieces: Pieces) -> None:
     """Row 56."""
     _, _, away = left_behind(cluster)
-    first = up(away).journal.last_index
+    first = up(away).raft_log.last_index
     pieces.events = {2: corrupt}
     cluster.heal()
     cluster.run_until(lambda: pieces.positions.count(0) == 2)
-    assert up(away).journal.last_index == first  # nothing of it was taken
+    assert up(away).raft_log.last_index == first  # nothing of it was taken
     settle(cluster)
 
 
@@ -245,12 +245,12 @@ def test_a_state_that_is_damaged_at_the_leader_is_never_handed_over(cluster: Clu
 def test_a_full_disk_refuses_the_state_until_there_is_room(cluster: Cluster) -> None:
     """Row 56: ENOSPC at the install; nothing is lost, nothing ends."""
     _, _, away = left_behind(cluster)
-    last, capacity = up(away).journal.last_index, away.disk.capacity
+    last, capacity = up(away).raft_log.last_index, away.disk.capacity
     away.disk.capacity = away.disk.used() + 1000
     cluster.heal()
     cluster.run_until(lambda: Alarm.DISK_FULL in up(away).alarms.raised)
     cluster.run(2.0)
-    assert up(away).journal.last_index == last
+    assert up(away).raft_log.last_index == last
     away.disk.capacity = capacity
     settle(cluster)
     assert not up(away).alarms.raised
@@ -353,7 +353,7 @@ def test_what_a_follower_holds_it_keeps(cluster: Cluster) -> None:
 
     sends(cluster, see)
     settle(cluster)
-    first, last = up(away).log.first_index, up(away).journal.last_index
+    first, last = up(away).log.first_index, up(away).raft_log.last_index
     replies = []
     sends(cluster, lambda s, r, message, piece: replies.append(message) or piece)
     session = cluster.session(away.name, leader.name)
@@ -363,7 +363,7 @@ def test_what_a_follower_holds_it_keeps(cluster: Cluster) -> None:
     answered = [each.snapshot_reply for each in replies if each.HasField("snapshot_reply")]
     assert len(answered) >= len(late)
     assert all(each.installed and each.base == base for each in answered)
-    assert (up(away).log.first_index, up(away).journal.last_index) == (first, last)
+    assert (up(away).log.first_index, up(away).raft_log.last_index) == (first, last)
     settle(cluster)
 
 
@@ -386,7 +386,7 @@ def test_a_state_of_entries_that_are_held_but_not_known_as_committed_replaces_no
     log = up(leader).log
     header, state = log.header_of(log.bases[-1]), log.open_state(log.bases[-1])
     replica = up(follower)
-    last = replica.journal.last_index
+    last = replica.raft_log.last_index
     assert replica.engine.commit_index < header.base - 1 <= last
     message = InstallSnapshot(
         base=header.base,
@@ -402,7 +402,7 @@ def test_a_state_of_entries_that_are_held_but_not_known_as_committed_replaces_no
     replica.receive(leader.name, session, told, state.read(0, state.size))
     cluster.run(0.2)
     assert not replica.snapshots.installs
-    assert (replica.log.first_index, replica.journal.last_index) == (1, last)
+    assert (replica.log.first_index, replica.raft_log.last_index) == (1, last)
     cluster.intercept = None
     settle(cluster)
 
@@ -420,7 +420,7 @@ def test_an_isolated_leader_with_a_tail_of_its_own_gives_it_up_for_the_state(clu
     cluster.isolate(old.name)
     tail = [cluster.propose(old, 300_000, timeout_s=1000.0) for _ in range(50)]
     cluster.run(1.0)
-    assert up(old).journal.last_index > committed_there
+    assert up(old).raft_log.last_index > committed_there
     others = [node for node in cluster.nodes.values() if node is not old]
     cluster.run_until(lambda: cluster.leader in others)
     write(cluster, 40)
@@ -429,7 +429,7 @@ def test_an_isolated_leader_with_a_tail_of_its_own_gives_it_up_for_the_state(clu
     cluster.run(1.0)
     for node in others:
         drop(node)
-    assert committed_there + 1 < up(others[0]).log.first_index < up(old).journal.last_index
+    assert committed_there + 1 < up(others[0]).log.first_index < up(old).raft_log.last_index
     assert up(old).engine.commit_index == committed_there
     cluster.heal()
     cluster.run_until(cluster.converged)
@@ -490,7 +490,7 @@ def test_nonsense_ends_the_connection(cluster: Cluster, wrong: str) -> None:
     message = InstallSnapshot(base=1000, previous_base=900, size=10, position=0)
     piece = b"x" * 11
     if wrong == "size":
-        message.size = snapshot.STATE_BYTES_MAX + 1
+        message.size = snapshot.SNAPSHOT_BYTES_MAX + 1
     elif wrong == "previous_base":
         message.previous_base = 1000
     told = PeerMessage(term=up(leader).engine.term, install_snapshot=message)

@@ -49,7 +49,7 @@ def test_a_new_leadership_starts_over() -> None:
     stages = Stages(Clock(), "n1")
     stages.appended(7, 0.1, 0.2)
     stages.held("n2", 7, 0.3)
-    stages.start_over()  # the entry was lost, and another one has its place
+    stages.reset()  # the entry was lost, and another one has its place
     stages.appended(7, 0.4, 0.5)
     stages.held("n2", 7, 0.6)
     assert seen(stages.applied(7)) == (0.5, {"n2": 0.6}, 0, 1)
@@ -82,7 +82,7 @@ def test_a_slow_disk_of_the_leader_is_seen_in_its_stage_alone() -> None:
     cluster.start()
     leader = settled(cluster)
     cluster.run(1.0)
-    stages = up(leader).site.stages
+    stages = up(leader).context.stages
     before = {stage: histogram.sum_s for stage, histogram in stages.histograms.items()}
     leader.disk_delay = (0.2, 0.2)
     outcomes = cluster.propose(leader)

@@ -46,7 +46,7 @@ class Listener:
     def why_refuse(self, peer_id: str, identity: PeerIdentity) -> str | None:
         return None if peer_id in self.members else f"{peer_id!r} is not a member"
 
-    def why_forgotten(self, identity: PeerIdentity) -> str | None:
+    def why_stale(self, identity: PeerIdentity) -> str | None:
         return None
 
     def session_refused(self, peer_id: str, reason: str, *, forgotten: bool) -> None:
@@ -251,7 +251,7 @@ async def test_a_node_that_the_others_do_not_know_goes_to_them_to_be_told(
 
 async def test_what_is_sent_without_a_session_is_lost(pair: Pair) -> None:
     first = await pair.start(0)
-    assert not first.has_room("n2")
+    assert not first.has_capacity("n2")
     first.send("n2", PeerMessage(term=1))
     await pair.start(1)
     await pair.listeners[1].until(lambda: bool(pair.listeners[1].opened))
@@ -320,7 +320,7 @@ async def test_strangers_are_cut_off_and_the_members_stay(pair: Pair, data: byte
 
 
 async def test_connections_that_say_nothing_are_bounded(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "STRANGERS_MAX", 3)
+    monkeypatch.setattr(module, "UNIDENTIFIED_MAX", 3)
     first, _ = await both_up(pair)
     host, port = first.address.rsplit(":", 1)
     streams = [await asyncio.open_connection(host, int(port)) for _ in range(5)]
@@ -353,12 +353,12 @@ async def test_a_queue_without_a_reader_has_no_room(pair: Pair, monkeypatch: pyt
     first, _ = await both_up(pair)
     sent = 0
     body = bytes(1 << 20)
-    while first.has_room("n2"):
+    while first.has_capacity("n2"):
         first.send("n2", PeerMessage(term=1), [body])
         sent += 1
         assert sent < 1000
     room = asyncio.Event()
-    first.when_room(room.set)
+    first.on_writable(room.set)
     async with asyncio.timeout(20):
         await room.wait()
     await pair.listeners[1].until(lambda: len(pair.listeners[1].messages) == sent)

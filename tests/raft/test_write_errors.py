@@ -50,13 +50,13 @@ def test_a_leader_whose_append_fails_ends(
         log.should_roll = lambda size: True  # type: ignore[method-assign]
     leader.disk.fail(operation, errno.EIO, name=".log")
     before = up(leader).members.current
-    last = up(leader).journal.last_index
+    last = up(leader).raft_log.last_index
     replica = up(leader)
     task = leader.loop.spawn(ask(leader.consensus, others))  # type: ignore[arg-type]
     cluster.run_until(lambda: not leader.running)
     assert leader.exit_code == EXIT_SYNC_FAILED
     assert not task.done() or isinstance(task.exception(), ProcessExit), "it answered before it ended"
-    assert (replica.journal.last_index, replica.members.current) == (last, before), (
+    assert (replica.raft_log.last_index, replica.members.current) == (last, before), (
         "memory ran ahead of the disk"
     )
     cluster.run_until(lambda: cluster.leader is not None and cluster.leader is not leader)
@@ -75,11 +75,11 @@ def test_a_log_within_a_program_fails_for_good(
     leader = settled(cluster)
     cluster.run(1.0)
     consensus = leader.consensus
-    consensus._guard._fatal = lambda code, why: None
+    consensus._fail_stop._fatal = lambda code, why: None
     leader.disk.fail("pwritev", errno.EIO, name=".log")
     others = sorted(name for name in cluster.names if name != leader.name)
     task = leader.loop.spawn(_outcome(ask(consensus, others)))
-    cluster.run_until(lambda: task.done() or consensus._guard.why_failed is not None)
+    cluster.run_until(lambda: task.done() or consensus._fail_stop.why_failed is not None)
     cluster.run(6.0)
     assert task.done() or ask is propose  # a proposal is answered when the log is closed
     assert not task.done() or isinstance(task.result(), OutcomeUnknown)
@@ -102,12 +102,12 @@ def test_a_follower_that_finds_no_room_after_all_takes_nothing_and_says_so(clust
     cluster.run_until(cluster.converged)
     cluster.run(1.0)
     follower = next(node for node in cluster.nodes.values() if node is not leader)
-    last = up(follower).journal.last_index
+    last = up(follower).raft_log.last_index
     follower.disk.fail("pwritev", errno.ENOSPC, name=".log")
     seen: list[tuple[set[str], int, int]] = []  # the alarm ends as soon as there is room
     replica = up(follower)
     replica.alarms.on_change.append(
-        lambda: seen.append((set(replica.alarms.raised), replica.journal.last_index, replica.log.last_index))
+        lambda: seen.append((set(replica.alarms.raised), replica.raft_log.last_index, replica.log.last_index))
     )
     outcomes = cluster.propose(leader)
     cluster.run_until(lambda: bool(seen))

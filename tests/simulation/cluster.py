@@ -165,7 +165,7 @@ class Cluster:
         leaders = [
             node
             for node in self.nodes.values()
-            if node.replica is not None and node.replica.engine.has_taken_over
+            if node.replica is not None and node.replica.engine.is_leader_ready
         ]
         return max(leaders, key=lambda node: node.consensus.term, default=None)
 
@@ -178,7 +178,7 @@ class Cluster:
     def converged(self) -> bool:
         """Does every running member hold and apply the same log to its end, all of it durable?"""
         replicas = [node.replica for node in self.members() if node.replica is not None]
-        ends = {(r.engine.applied_index, r.journal.last_index, r.log.durable_index) for r in replicas}
+        ends = {(r.engine.applied_index, r.raft_log.last_index, r.log.durable_index) for r in replicas}
         return len(ends) == 1 and len(set(next(iter(ends)))) == 1
 
     # Breaking

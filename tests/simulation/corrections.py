@@ -29,7 +29,7 @@ from quorumlog.raft import durability, follower, membership, peers, snapshot
 from quorumlog.raft import hard_state as hardstate
 from quorumlog.raft import log as journal
 from quorumlog.raft import read_index as reads
-from quorumlog.raft.log import Admitted, LogView, Refused, admit
+from quorumlog.raft.log import Accepted, LogView, Rejected, check_append
 from quorumlog.raft.maintenance import archive_keeper, archive_replicator, confirmations
 from quorumlog.storage import recovery, stamp
 from quorumlog.storage.frame import Frame
@@ -76,18 +76,21 @@ def _truncating_admission() -> Sequence[Patch]:
         previous_term: int,
         leader_commit: int,
         frames: Sequence[Frame],
-    ) -> Admitted | Refused:
+    ) -> Accepted | Rejected:
         if previous_index > log.last_index or log.term_at(previous_index) != previous_term:
-            return admit(log, commit_index, previous_index, previous_term, leader_commit, frames)
+            return check_append(log, commit_index, previous_index, previous_term, leader_commit, frames)
         conflict = previous_index + 1 if log.last_index > previous_index else None
         commit = min(leader_commit, previous_index + len(frames))
-        return Admitted(previous_index, previous_term, frames, conflict, commit)
+        return Accepted(previous_index, previous_term, frames, conflict, commit)
 
-    return [(follower, "admit", admit_as_shipped), (journal.Journal, "truncate_from", _truncate_anything)]
+    return [
+        (follower, "check_append", admit_as_shipped),
+        (journal.RaftLog, "truncate_from", _truncate_anything),
+    ]
 
 
 def _truncate_anything(self: Any, index: int, commit_index: int) -> None:
-    """Journal.truncate_from without its assertion: the history is to notice, not the journal."""
+    """RaftLog.truncate_from without its assertion: the history is to notice, not the journal."""
     self.members.truncated_from(index)
     self.log.truncate_from(index)
     self._recent.truncate_from(index)
@@ -97,14 +100,14 @@ def _truncate_anything(self: Any, index: int, commit_index: int) -> None:
 def _unclamped_commit() -> Sequence[Patch]:
     """As shipped: a follower commits to the end of its own log, whether the message covered it or not."""
 
-    def admit_as_shipped(log: LogView, commit_index: int, *rest: Any) -> Admitted | Refused:
-        verdict = admit(log, commit_index, *rest)
-        if isinstance(verdict, Refused):
+    def admit_as_shipped(log: LogView, commit_index: int, *rest: Any) -> Accepted | Rejected:
+        verdict = check_append(log, commit_index, *rest)
+        if isinstance(verdict, Rejected):
             return verdict
         end = verdict.verified_index if verdict.truncate_from else max(verdict.verified_index, log.last_index)
         return replace(verdict, commit_index=min(rest[2], end))
 
-    return [(follower, "admit", admit_as_shipped)]
+    return [(follower, "check_append", admit_as_shipped)]
 
 
 # Durability ---------------------------------------------------------------------------------------
@@ -123,7 +126,7 @@ def _leader_counts_itself_early() -> Sequence[Patch]:
     real = durability.Durability.countable
 
     def countable(self: Any, index: int) -> int:
-        return index if self._engine.leads else real(self, index)
+        return index if self._engine.is_leader else real(self, index)
 
     return [
         (durability.Durability, "countable", countable),
@@ -183,7 +186,7 @@ def _lost_files_make_a_new_directory() -> Sequence[Patch]:
 
 def _peers_remember_nothing() -> Sequence[Patch]:
     """What a directory has confirmed is its own affair."""
-    return [(confirmations.Record, "why_forgotten", lambda self, identity: None)]
+    return [(confirmations.Record, "why_stale", lambda self, identity: None)]
 
 
 def _starts_are_not_counted() -> Sequence[Patch]:
@@ -213,7 +216,7 @@ def _reads_without_a_round() -> Sequence[Patch]:
 def _reads_before_the_no_op() -> Sequence[Patch]:
     """A new leader answers linearizable reads before it knows all earlier acknowledged entries."""
 
-    return [(reads.Reads, "_may_confirm", property(lambda self: self._engine.leads))]
+    return [(reads.Reads, "_may_confirm", property(lambda self: self._engine.is_leader))]
 
 
 def _sessions_do_not_wait() -> Sequence[Patch]:
@@ -227,7 +230,7 @@ def _sessions_do_not_wait() -> Sequence[Patch]:
 
 
 def _stale_snapshots_are_installed() -> Sequence[Patch]:
-    return [(snapshot.SnapshotReceiver, "_is_needless", lambda self, message: False)]
+    return [(snapshot.SnapshotReceiver, "_is_redundant", lambda self, message: False)]
 
 
 def _repeats_are_appended() -> Sequence[Patch]:
@@ -357,7 +360,7 @@ def _tombstones_go_early() -> Sequence[Patch]:
 
 def _files_are_named_early() -> Sequence[Patch]:
     """A leader lets all nodes read files that only it has, and loses its disk."""
-    return [(archive_replicator.FileSpreader, "_is_done", lambda *_: True)]
+    return [(archive_replicator.ArchiveReplicator, "_is_done", lambda *_: True)]
 
 
 def _files_go_early() -> Sequence[Patch]:

@@ -22,13 +22,13 @@ def start_at(base):
 
 def plan_drops(node):
     replica = node.consensus.replica
-    retention = replica.upkeep.retention
+    retention = replica.maintenance.retention
     limits = node.cluster.retention if node.retention is None else node.retention
     tick, in_flight = retention.tick, []
 
     def tick_and_plan(now):
         tick(now)
-        if in_flight or not replica.engine.has_taken_over:
+        if in_flight or not replica.engine.is_leader_ready:
             return
         drop = planner.plan(_facts(replica, limits)).drop
         if drop is not None and retention.may_start_at(drop.base):
@@ -39,10 +39,10 @@ def plan_drops(node):
 
 
 def _facts(replica, limits):
-    log, machine = replica.log, replica.site.machine
+    log, machine = replica.log, replica.context.machine
     bases = [base for base in log.bases[:-1] if base >= machine.log_start] + [log.bases[-1]]
     size = log.size_bytes - sum(log.size_of(base) for base in log.bases if base < bases[0])
-    facts = Facts(replica.upkeep.retention.time_ms, limits, 1, bases[0], bases[-1], size, 1 << 40)
+    facts = Facts(replica.maintenance.retention.time_ms, limits, 1, bases[0], bases[-1], size, 1 << 40)
     facts.topics = {1: TopicFacts(1, "all", [0], [1])} if machine.is_read else {}
     if planner.uses_segments(facts):
         facts.front = front = []

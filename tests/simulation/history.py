@@ -353,7 +353,7 @@ class History:
         # A vote may arrive so late that another node has led since: that one's commits are not to be there.
         while index and self.entries[index].committed_in >= term:
             index -= 1
-        journal = node.consensus.replica.journal
+        journal = node.consensus.replica.raft_log
         if index > journal.last_index:
             self.fail(f"{node.name} leads term {term} and lacks the committed entry {index}")
         is_kept = index >= max(1, journal.first_index) and not node.is_damaged

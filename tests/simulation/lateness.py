@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
     from tests.simulation.node import Node
 
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 LATE_S: Final = 0.1  # a heartbeat's interval, and half of an election's spread
 
 
@@ -32,7 +32,7 @@ class Lateness:
 
     def start(self) -> None:
         """Begin to look."""
-        self._cluster.events.after(LOOK_S, self._look)
+        self._cluster.events.after(POLL_S, self._look)
 
     def _look(self) -> None:
         cluster, now = self._cluster, self._cluster.events.now
@@ -41,7 +41,7 @@ class Lateness:
         for (name, _, what), since in self._since.items():
             if now - since > LATE_S:
                 cluster.fail(f"{name} misses a deadline: {what}, for {now - since:.2f} s")
-        cluster.events.after(LOOK_S, self._look)
+        cluster.events.after(POLL_S, self._look)
 
     def _awake(self, now: float) -> Iterator[Node]:
         for node in self._cluster.nodes.values():
@@ -65,7 +65,7 @@ def overdue(node: Node, now: float) -> Iterator[str]:
     if not replica.lacks_state:
         yield from _consensus(replica, now)
         yield from _disk(replica, now)
-        yield from _upkeep(replica, now)
+        yield from _maintenance(replica, now)
 
 
 def _waiting(replica: Replica, now: float) -> Iterator[str]:
@@ -79,29 +79,29 @@ def _waiting(replica: Replica, now: float) -> Iterator[str]:
 
 def _consensus(replica: Replica, now: float) -> Iterator[str]:
     engine: Any = replica.engine
-    if not engine.leads and engine._SyncObj__raftElectionDeadline < now:
+    if not engine.is_leader and engine._SyncObj__raftElectionDeadline < now:
         yield "election"
     if replica.leader.leads_others and not replica.leader.is_silent and replica.leader.heartbeat_at < now:
         yield "heartbeat"
     for peer_id, progress in replica.leader.progress.items():
         waits = progress.push_at is not None and progress.push_at < now
-        if waits and progress.state is State.REPLICATE and replica.site.host.network.has_room(peer_id):
+        if waits and progress.state is State.REPLICATE and replica.context.host.network.has_capacity(peer_id):
             yield "push"
     if replica.applier.is_behind and not replica.applier.waits_for_repair:
         yield f"apply after {engine.applied_index}"
     attempt = replica.transfer._attempt
     if attempt is not None and attempt.deadline < now:
         yield "transfer"
-    if replica.patience.deadline() < now:
-        yield "patience"
+    if replica.adaptive_timeout.deadline() < now:
+        yield "timeout"
     me = replica.config.node_id
-    if replica.members.is_learner(me) and not replica.site.hard_state.voter and not _is_full(replica):
+    if replica.members.is_learner(me) and not replica.context.hard_state.voter and not _is_full(replica):
         yield "voter"
 
 
 def _disk(replica: Replica, now: float) -> Iterator[str]:
-    syncer, sealer, log = replica.syncer, replica.upkeep.sealer, replica.log
-    policy = replica.site.durability.policy
+    syncer, sealer, log = replica.syncer, replica.maintenance.sealer, replica.log
+    policy = replica.context.durability.policy
     if not syncer.busy and policy == entry_pb2.SYNC_ALWAYS and log.durable_index < log.last_index:
         yield "sync"
     is_durable = policy != entry_pb2.SYNC_OS and log.durable_index >= log.last_index
@@ -111,30 +111,33 @@ def _disk(replica: Replica, now: float) -> Iterator[str]:
         yield "sealer"
     watch = replica.disk_watch
     is_stalled = syncer.busy_s(now) > watch._limit_s / 2
-    if is_stalled != (Alarm.DISK_STALLED in replica.alarms.raised) and watch._look_at < now:
+    if is_stalled != (Alarm.DISK_STALLED in replica.alarms.raised) and watch._poll_at < now:
         yield "disk"
     if (
         not replica.leader.leads_others
-        and not replica.site.hard_state.is_prepared
-        and replica.vote_room._prepare_at < now
+        and not replica.context.hard_state.is_prepared
+        and replica.hard_state_reserve._prepare_at < now
     ):
         yield "term"
 
 
-def _upkeep(replica: Replica, now: float) -> Iterator[str]:
-    if replica.upkeep.retention._next_check < now:
+def _maintenance(replica: Replica, now: float) -> Iterator[str]:
+    if replica.maintenance.retention._next_check < now:
         yield "retention"
-    if replica.leader.leads_others and replica.upkeep.exchange._tell_at < now:
+    if replica.leader.leads_others and replica.maintenance.exchange._broadcast_at < now:
         yield "confirm"
-    recorder = replica.upkeep.parts["recorder"]
-    is_needed = replica.upkeep.confirmations.is_urgent or recorder._base != replica.log.bases[-1]
+    recorder = replica.maintenance.parts["recorder"]
+    is_needed = replica.maintenance.confirmations.is_urgent or recorder._base != replica.log.bases[-1]
     if is_needed and not recorder.busy and recorder._retry_at < now:
         yield f"recorder of segment {replica.log.bases[-1]}"  # the next one is other work
-    if replica.upkeep.archive_keeper._look_at < now:
+    if replica.maintenance.archive_keeper._poll_at < now:
         yield "archive"
-    if replica.upkeep.spreader._spread is not None and replica.upkeep.spreader._ask_at < now:
-        yield "spreader"
-    scrubber = replica.upkeep.scrubber
+    if (
+        replica.maintenance.archive_replicator._replication is not None
+        and replica.maintenance.archive_replicator._ask_at < now
+    ):
+        yield "archive_replicator"
+    scrubber = replica.maintenance.scrubber
     if (
         not scrubber._is_stopped
         and not scrubber._busy
@@ -146,21 +149,21 @@ def _upkeep(replica: Replica, now: float) -> Iterator[str]:
 
 def _repair(replica: Replica, now: float) -> Iterator[str]:
     """What a node does even if its states are lost."""
-    if replica.upkeep.parts["directory"]._look_at < now:
+    if replica.maintenance.parts["directory"]._poll_at < now:
         yield "directory"
     alarms = replica.alarms
-    if alarms._fenced is not replica.log.fenced or (_is_full(replica) and alarms._look_at < now):
+    if alarms._fenced is not replica.log.fenced or (_is_full(replica) and alarms._poll_at < now):
         yield f"alarms after {sorted(alarms.raised)}"  # a run of repairs is no single delay
-    repairer = replica.upkeep.repairer
+    repairer = replica.maintenance.repairer
     request = repairer._runner._request
     if request is not None and repairer._runner._deadline < now:
         yield "repairer"
     due = [file for file in repairer._wanted if repairer._not_before.get(file, now) <= now]
     if due and repairer.repairing is None and not repairer._is_stopped:
         yield f"repairer of {min(due, key=place_in_queue).name}"  # the others wait for this one
-    completer = replica.upkeep.completer
-    if completer.deadline() < now:
-        yield "completer"
+    backfiller = replica.maintenance.backfiller
+    if backfiller.deadline() < now:
+        yield "backfiller"
 
 
 def _is_full(replica: Replica) -> bool:

@@ -803,7 +803,7 @@ def _level(node: Node) -> tuple[object, ...]:
     return (
         replica.engine.term,
         replica.engine.leader_id,
-        replica.journal.last_index,
+        replica.raft_log.last_index,
         replica.log.durable_index,
     )
 
@@ -812,7 +812,7 @@ def _has_met(node: Node, peer: Node) -> bool:
     """Does the node know of the process that runs on the peer's disk now?"""
     if node.replica is None or peer.replica is None:
         return False
-    record = node.replica.upkeep.confirmations.records.get(peer.replica.config.directory_id)
+    record = node.replica.maintenance.confirmations.records.get(peer.replica.config.directory_id)
     return record is not None and record.incarnation == peer.replica.handshake.identity().incarnation
 
 

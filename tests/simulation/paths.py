@@ -36,10 +36,10 @@ class CountedSteady(Steady):
         return self._count("commit", is_taken)
 
     def append(self, *arguments):
-        before = self._journal.last_index
+        before = self._raft_log.last_index
         is_taken = super().append(*arguments)
-        if self._journal.last_index > before:
-            self._unacknowledged = self._journal.last_index
+        if self._raft_log.last_index > before:
+            self._unacknowledged = self._raft_log.last_index
         return self._count("append", is_taken)
 
     def acknowledge(self):

@@ -39,7 +39,7 @@ CLEANER_PAUSE_S: Final = cleaner.PAUSE_S
 LEAST_BYTES: Final = planner.COMPACT_BYTES
 STEP_SIZES: Final = compaction_steps.GROUP_BYTES, planner.STEP_S
 FRONT_BYTES: Final = planner.FREED_BYTES
-PIECE_BYTES: Final = snapshot.PIECE_BYTES
+CHUNK_BYTES: Final = snapshot.CHUNK_BYTES
 CALM_COUNT: Final = steady.CALM_COUNT
 # Once everything heals: until a node leads and a write is acknowledged; until all nodes are level.
 SERVES_WITHIN_S: Final = 10.0
@@ -129,7 +129,7 @@ class Run:
             cluster.log_options = replace(cluster.log_options, segment_entries=draw.choice((5, 10)))
         if self.mix == "snapshots":
             cluster.retention = RetentionLimits(draw.choice((1, 20_000)))
-            snapshot.PIECE_BYTES = draw.choice((32, 128))
+            snapshot.CHUNK_BYTES = draw.choice((32, 128))
         if self.mix == "retries":  # bursts fill a producer's window
             cluster.batch_bytes, cluster.burst_count = 1, 8
         if self.mix == "clocks":  # the limit is the log's for even seeds, and the topic's for odd ones
@@ -153,7 +153,7 @@ class Run:
         except Violation as violation:
             self.outcome.violation = str(violation)
         finally:
-            snapshot.PIECE_BYTES, steady.CALM_COUNT = PIECE_BYTES, CALM_COUNT
+            snapshot.CHUNK_BYTES, steady.CALM_COUNT = CHUNK_BYTES, CALM_COUNT
         self._sum_up(time.process_time() - began)
         return self.outcome
 
@@ -324,7 +324,7 @@ class Audit:
         self._cluster = cluster
         self._topic = topic
         self._client = Client(cluster, "audit")
-        self._left, self._look_at = "?", 0.0
+        self._left, self._poll_at = "?", 0.0
 
     def check(self) -> None:
         """Raise Violation if a node does not serve an acknowledged record, or differs from another."""
@@ -348,8 +348,8 @@ class Audit:
         if any(node.machine.redactions.topics for node in self._cluster.members()):
             return False
         now = self._cluster.events.now
-        if now >= self._look_at:  # it reads all disks
-            self._look_at, self._left = now + 1.0, next(self._redacted(), "")
+        if now >= self._poll_at:  # it reads all disks
+            self._poll_at, self._left = now + 1.0, next(self._redacted(), "")
         return not self._left
 
     def _redacted(self) -> Iterator[str]:

@@ -284,7 +284,7 @@ def test_a_node_that_lacks_files_does_not_make_it_safe_to_stop_another() -> None
     play.cluster.run(3.0)
     assert play.do(play.client.check_stop(play.other.name)).safe
     for node in (play.leader, play.other):
-        node.consensus.replica.upkeep.segment_server.on_request = lambda *_: None
+        node.consensus.replica.maintenance.segment_server.on_request = lambda *_: None
     play.follower.kill()
     play.follower.disk.lose(files_of(play.follower))
     play.follower.start()

@@ -28,9 +28,9 @@ SETTINGS: Final = {
 }
 
 PARTS: Final = (
-    "proposals", "election", "reads", "transfer", "patience", "voter", "retention", "alarms", "term",
+    "proposals", "election", "reads", "transfer", "timeout", "voter", "retention", "alarms", "term",
     "confirm", "directory", "recorder", "disk", "sealer", "scrubber", "repairer",
-    "completer", "archive", "spreader",
+    "backfiller", "archive", "archive_replicator",
     "heartbeat", "apply", "push", "sync",
 )  # fmt: skip
 
@@ -160,7 +160,7 @@ def a_stall(cluster: Cluster, node: Node) -> None:
 def a_file_for_all(cluster: Cluster, leader: Node) -> None:
     """No node has it, so the leader waits in vain."""
     outcomes: list[object] = []
-    up(leader).upkeep.spreader.begin([7], 1.0, outcomes.append)
+    up(leader).maintenance.archive_replicator.begin([7], 1.0, outcomes.append)
     cluster.run_until(lambda: bool(outcomes))
 
 

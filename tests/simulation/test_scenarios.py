@@ -147,7 +147,7 @@ def _wakes_up(consistency: str, moment_s: float) -> bool:
     assert play.cluster.events.now < old.loop.paused_until
     play.cluster.run(max(0.0, old.loop.paused_until - play.cluster.events.now) + 0.001)
     assert old.replica is not None
-    believes = old.replica.engine.has_taken_over
+    believes = old.replica.engine.is_leader_ready
     response = play.fetch(old, consistency, token if consistency == "session" else 0)
     if consistency == "linearizable":
         assert response is None

@@ -44,7 +44,7 @@ def test_a_stalled_copy_raises_an_alarm_and_is_retried_with_the_same_files(monke
     play.fill()
     play.cluster.run(15.0)
     assert all(unpublished(node) == files for node in play.cluster.members())
-    assert "made no progress" in str(play.leader.consensus.replica.site.alarms.raised)
+    assert "made no progress" in str(play.leader.consensus.replica.context.alarms.raised)
     play.cluster.network.intercept = None
     archives = play.leader.machine.archives.topics
     play.cluster.run_until(lambda: any(files <= set(each.files) for each in archives.values()))

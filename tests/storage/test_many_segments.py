@@ -71,17 +71,17 @@ def look_at_retention(log: Log, expected: int = 1) -> None:
         def submit(self, work: Callable[[], None], done: Any) -> None:
             begun.append(work)
 
-    site: Any = SimpleNamespace(
+    context: Any = SimpleNamespace(
         log=log,
         machine=SimpleNamespace(log_start=3, time_ms=0),
         config=SimpleNamespace(node_id="n1"),
         members=SimpleNamespace(current=SimpleNamespace(voters=frozenset({"n1"}))),
         host=SimpleNamespace(seal_worker=Worker(), clock=lambda: 1.0, wall_clock_ms=lambda: 0),
-        engine=SimpleNamespace(has_taken_over=True),
+        engine=SimpleNamespace(is_leader_ready=True),
         alarms=None,
     )
     leader: Any = SimpleNamespace(progress={}, is_majority=lambda *_: True)
-    retention = Retention(site, leader, ClusterClock(site, leader))
+    retention = Retention(context, leader, ClusterClock(context, leader))
     retention.tick(1.0)
     assert len(begun) == retention.may_start_at(5) == expected
 
