@@ -49,7 +49,7 @@ class Applier:
     @property
     def is_behind(self) -> bool:
         """Is there a committed entry to apply?"""
-        return self._engine.applied_index < self._engine.commit_index
+        return self._raft_log.applied_index < self._raft_log.commit_index
 
     def deadline(self) -> float:
         """Return when to apply the waiting entries."""
@@ -65,8 +65,8 @@ class Applier:
         Without `tells`, the listeners hear of them with the next call that has it.
         """
         applied = commands = 0
-        engine = self._engine
-        while (index := engine.applied_index + 1) <= engine.commit_index:
+        raft_log = self._raft_log
+        while (index := raft_log.applied_index + 1) <= raft_log.commit_index:
             if applied >= ENTRIES_PER_TICK_MAX or commands >= COMMANDS_PER_TICK_MAX:
                 self._wake()
                 break
@@ -103,7 +103,7 @@ class Applier:
             if sealable is not None:
                 self._seal(sealable)
         results = self._machine.apply(frame)
-        waiting = self._engine.advance_applied(index)
+        waiting = self._raft_log.advance_applied(index)
         if index >= self._replays_through and self._machine.time_ms:
             self._replays_through = math.inf
             self.on_replayed(self._machine.time_ms)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from quorumlog.raft import quorum
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 
@@ -63,17 +64,16 @@ class ClusterClock:
         return min(self.agreed_ms(), int(self._start_offset_ms + self._clock() * 1000))
 
     def reached_ms(self) -> int | None:
-        """Return the latest time that a majority of the voters has reached; None: too few have replied."""
-        clocks, majority = self._clocks(self._clock(), self._wall_clock_ms()), self._majority
-        return clocks[-majority] if len(clocks) >= majority else None
+        """Return the latest time that a majority of the voters has reached; None if too few have replied."""
+        return quorum.majority_value(self._clocks(self._clock(), self._wall_clock_ms()), self._voters)
 
     @property
-    def _majority(self) -> int:
-        return len(self._context.members.current.voters) // 2 + 1
+    def _voters(self) -> frozenset[str]:
+        return self._context.members.current.voters
 
     def _clocks(self, now_s: float, own_ms: int) -> list[int]:
         """Return the clocks of the voters that have replied lately, ascending."""
-        voters = self._context.members.current.voters
+        voters = self._voters
         clocks = [own_ms] if self._context.config.node_id in voters else []
         for peer_id in voters & self._leader.progress.keys():
             progress = self._leader.progress[peer_id]
@@ -83,7 +83,7 @@ class ClusterClock:
 
     def _majority_ms(self, clocks: list[int], own_ms: int) -> int | None:
         for each in (own_ms, *reversed(clocks)):
-            if sum(abs(other - each) <= TOLERANCE_MS for other in clocks) >= self._majority:
+            if sum(abs(other - each) <= TOLERANCE_MS for other in clocks) >= quorum.majority(self._voters):
                 return each
-        is_complete = clocks and len(clocks) == len(self._context.members.current.voters)
-        return clocks[-self._majority] if is_complete else None  # they all differ: the median
+        is_complete = clocks and len(clocks) == len(self._voters)
+        return quorum.majority_value(clocks, self._voters) if is_complete else None  # all differ: the median

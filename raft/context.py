@@ -71,11 +71,11 @@ class ReplicaContext:
     ) -> ReplicaContext:
         """Restore the machine from the newest state, and begin there with the engine. Raises StateLost."""
         members = Members(config.members)
-        raft_log = RaftLog(log, hard_state, members)
+        raft_log = RaftLog(log, members)
         snapshot_loader = SnapshotLoader(config.node_id, raft_log, machine)
         snapshot_loader.restore()
-        engine = Engine(config, members.current.voters - {config.node_id}, raft_log, replica)
-        engine.start_at(snapshot_loader.base - 1)
+        raft_log.start_at(snapshot_loader.base)
+        engine = Engine(config, members.current.voters - {config.node_id}, raft_log, hard_state, replica)
         peers = Peers(config.node_id, config.directory_id, members, hard_state, machine.newest_feature_level)
         return cls(
             config,

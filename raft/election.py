@@ -32,6 +32,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from quorumlog.proto.peer_pb2 import PeerMessage, PreVote, PreVoteReply, RequestVote, Vote
+from quorumlog.raft import quorum
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.hard_state import SPARES
@@ -174,12 +175,10 @@ class Election:
 
     @property
     def _last(self) -> tuple[int, int]:
-        _, index, term = self._raft_log[-1]
-        return index, term
+        return self._raft_log.last_index, self._raft_log.last_term
 
     def _has_majority(self) -> bool:
-        voters = self._members.current.voters
-        return 2 * len(self._granted & voters) > len(voters)
+        return quorum.is_majority(self._granted, self._members.current.voters)
 
     def _campaign(self) -> None:
         self.asking = 0
@@ -263,7 +262,7 @@ class Voting:
             return
         if not self._hard_state.voter and not self._may_save(1):
             return
-        if self._peers.make_voter(self._engine, self._raft_log.last_index == 0):
+        if self._peers.make_voter(self._raft_log):
             logger.info("this node's votes and copies count from now on")
 
 

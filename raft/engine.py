@@ -32,7 +32,7 @@ from __future__ import annotations
 import importlib.util
 import math
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol, Self
 
@@ -43,8 +43,10 @@ from pysyncobj.transport import Transport
 
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.config import RaftConfig
+from quorumlog.raft.hard_state import HardState
+from quorumlog.raft.log import Draft, RaftLog
 from quorumlog.storage.errors import NoSpace
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format import KIND_NO_OP
 
 
 def _load_private_copy() -> Any:
@@ -65,7 +67,7 @@ VERSION: Final = "0.3.17"
 
 CONTRACT: Final = {
     "attributes": (
-        "raftState", "raftCurrentTerm", "votedForNodeId", "raftLeader", "raftCommitIndex", "raftLastApplied",
+        "raftState", "raftCurrentTerm", "votedForNodeId", "raftLeader", "raftCommitIndex",
         "raftMatchIndex", "raftNextIndex", "lastResponseTime", "otherNodes", "raftElectionDeadline",
         "noopIDx",
     ),
@@ -78,8 +80,6 @@ CONTRACT: Final = {
     "module": ("createJournal", "createPoller", "PIPE_NOTIFIER_ENABLED", "monotonicTime", "random"),
 }  # fmt: skip
 
-# Called with the results of an entry once it is applied; with None if another entry took its index.
-AppliedCallback = Callable[[Sequence[object] | None], None]
 
 _ROLES: Final = (Role.FOLLOWER, Role.CANDIDATE, Role.LEADER)  # by the number in raftState
 
@@ -98,19 +98,6 @@ class EngineDelegate(Protocol):
 
     def engine_found_disk_full(self, error: NoSpace) -> None:
         """An entry of this node's own could not be written."""
-
-    def engine_applies(self) -> bool:
-        """Apply committed entries, within a bound; True if anything was applied."""
-
-
-class EngineJournal(Protocol):
-    """The engine's view of its log; raft/log.py implements it."""
-
-    last_index: int
-
-    def __len__(self) -> int: ...
-    def __getitem__(self, item: int) -> tuple[Any, int, int]: ...
-    def add(self, command: Any, idx: int, term: int) -> Frame: ...
 
 
 class PeerNode(int, Node):  # type: ignore[misc]
@@ -157,10 +144,54 @@ class _NoPoller:
         pass
 
 
-_journals: dict[str, EngineJournal] = {}
+class _Journal:
+    """The log and the hard state as pysyncobj sees them: a list of (command, index, term) without commands.
+
+    The first item is the entry before the log's start; in a complete log it has index 0 and term 0.
+    """
+
+    def __init__(self, raft_log: RaftLog, hard_state: HardState) -> None:
+        self._raft_log = raft_log
+        self._hard_state = hard_state
+
+    def __len__(self) -> int:
+        return self._raft_log.last_index - self._raft_log.first_index + 2
+
+    def __getitem__(self, item: int) -> tuple[None, int, int | None]:
+        index = self._raft_log.last_index if item == -1 else self._raft_log.first_index - 1 + item
+        return None, index, self._raft_log.term_at(index)
+
+    def add(self, command: bytes, idx: int, term: int) -> None:
+        """Append a new leader's no-op (§8), the only entry that pysyncobj writes."""
+        assert (command, idx) == (ENGINE_NO_OP, self._raft_log.last_index + 1)
+        self._raft_log.append_new(Draft(KIND_NO_OP, (), 0), term)
+
+    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
+        self._hard_state.save(term, votedForNodeId)
+
+    def getCurrentTerm(self) -> int:
+        return self._hard_state.term
+
+    def getVotedForNodeId(self) -> str | None:
+        return self._hard_state.vote
+
+    def getRaftCommitIndex(self) -> int:
+        return self._raft_log.commit_index
+
+    def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
+        """Not persisted: a node that lost its tail could otherwise commit new entries of its own."""
+
+    def onOneSecondTimer(self) -> None:
+        pass
+
+    def _destroy(self) -> None:
+        pass
 
 
-def _journal_of(name: str) -> EngineJournal:
+_journals: dict[str, _Journal] = {}
+
+
+def _journal_of(name: str) -> _Journal:
     return _journals.pop(name)
 
 
@@ -176,11 +207,6 @@ def install_time(monotonic: Callable[[], float], random: Any) -> None:
     syncobj_module.random = random
 
 
-def _kept_as(name: str) -> Any:
-    """Return a property that keeps an internal in a plain attribute: replicas read some 30 times an entry."""
-    return property(attrgetter(name), lambda engine, value: setattr(engine, name, value))
-
-
 class Engine(SyncObj):  # type: ignore[misc]
     """The engine of one node, tamed.
 
@@ -192,31 +218,32 @@ class Engine(SyncObj):  # type: ignore[misc]
       acknowledged.
     """
 
-    _SyncObj__raftCurrentTerm = _kept_as("term")
-    _SyncObj__raftCommitIndex = _kept_as("commit_index")
-    _SyncObj__raftLastApplied = _kept_as("applied_index")
+    # The term is read many times per entry, so it lives in a plain attribute.
+    _SyncObj__raftCurrentTerm = property(attrgetter("term"), lambda self, term: setattr(self, "term", term))
+    # Read-only for pysyncobj. Without it, a single node would scan its whole log on each tick.
+    _SyncObj__raftCommitIndex = property(attrgetter("_raft_log.commit_index"), lambda self, index: None)
 
     def __init__(
         self,
         config: RaftConfig,
         peer_ids: Collection[str],
-        journal: EngineJournal,
+        raft_log: RaftLog,
+        hard_state: HardState,
         delegate: EngineDelegate,
     ) -> None:
         self._peers: dict[str, PeerNode] = {}
         self._delegate = delegate
-        self._raft_log = journal
-        self.term = self.commit_index = self.applied_index = 0
+        self._raft_log = raft_log
+        self.term = 0
         self.role = Role.FOLLOWER
-        self.is_leader = self.is_leader_ready = False
+        self.is_leader = False
         self._may_campaign = False
         self.no_op_index = 0  # the first entry of this node's newest leadership; 0: it has not led
-        self._waiting: dict[int, list[tuple[int, AppliedCallback]]] = {}  # by index: term, callback
         self._timeout_s = config.election_timeout_s_max  # as it was drawn last
         self._extension_s = 0.0
         self._check_quorum_s = config.election_timeout_s_max
         name = f"{config.node_id}/{id(self)}"
-        _journals[name] = journal
+        _journals[name] = _Journal(raft_log, hard_state)
         super().__init__(
             self._peer(config.node_id),
             [self._peer(name) for name in sorted(peer_ids)],
@@ -248,6 +275,11 @@ class Engine(SyncObj):  # type: ignore[misc]
         return None if leader is None else str(leader.id)
 
     @property
+    def is_leader_ready(self) -> bool:
+        """Whether this node leads and has applied its no-op, and with it every acknowledged entry (§8)."""
+        return self.is_leader and self._raft_log.applied_index >= self.no_op_index
+
+    @property
     def is_sole_voter(self) -> bool:
         """Is there no other voter?"""
         return not self._SyncObj__otherNodes
@@ -265,39 +297,16 @@ class Engine(SyncObj):  # type: ignore[misc]
 
     # Calls by the replica -------------------------------------------------------------------------
 
-    def start_at(self, applied_index: int) -> None:
-        """Begin with the commit and applied index that the loaded state covers; a persisted one could be
-        wrong.
+    def heard_leader(self, peer_id: str, term: int, now: float, redraws: bool) -> None:
+        """Follow the sender of a message, and restart the election timeout (§5.2). It saves a new term.
+
+        Without `redraws`, a message of the known leader reuses the last random timeout, which is cheaper.
         """
-        self.commit_index = self.applied_index = applied_index
-
-    def commit_to(self, index: int) -> None:
-        """Raise the commit index to an entry of this log."""
-        if index > self.commit_index:
-            assert index <= self._raft_log.last_index, f"committing entry {index}, which is not here"
-            self.commit_index = index
-
-    def advance_applied(self, index: int) -> Sequence[tuple[int, AppliedCallback]]:
-        """An entry was applied: return the terms and callbacks that waited for its index."""
-        applied, committed = self.applied_index, self.commit_index
-        assert index == applied + 1 <= committed, (index, applied, committed)
-        self.applied_index = index
-        if self.is_leader and index >= self.no_op_index:
-            self.is_leader_ready = True
-        return self._waiting.pop(index, ())
-
-    def forget_waiting_before(self, index: int) -> None:
-        """Forget the callbacks of entries before `index`: they will never be applied here one by one."""
-        self._waiting = {key: each for key, each in self._waiting.items() if key >= index}
-
-    def follows(self, peer_id: str) -> bool:
-        """Is that peer the leader, as far as this node knows, and is no election about to begin?"""
         leader: Any = self._SyncObj__raftLeader
-        return leader is not None and leader is self._peers.get(peer_id) and not self._may_campaign
-
-    def heard_leader(self, now: float) -> None:
-        """Restart the election timeout. Only if `follows`."""
-        self._SyncObj__raftElectionDeadline = now + self._timeout_s + self._extension_s
+        if redraws or term != self.term or leader is None or leader.id != peer_id or self._may_campaign:
+            self.deliver(peer_id, {"type": "append_entries", "term": term, "commit_index": 0})
+        else:
+            self._SyncObj__raftElectionDeadline = now + self._timeout_s + self._extension_s
 
     def heard_follower(self, peer_id: str, now: float) -> None:
         """A voter has replied in this term: that feeds check-quorum."""
@@ -381,22 +390,6 @@ class Engine(SyncObj):  # type: ignore[misc]
             peer_id, {"type": "request_vote", "term": term, "last_log_index": 0, "last_log_term": -1}
         )
 
-    def append(self, command: Any, landed: AppliedCallback) -> Frame | None:
-        """Append an entry as the leader.
-
-        None: the disk is full, and nothing has changed. On a copy-on-write file system that can happen in
-        space that was allocated before.
-        """
-        assert self.is_leader
-        index, term = self._raft_log.last_index + 1, self.term
-        try:
-            frame = self._raft_log.add(command, index, term)
-        except NoSpace as error:
-            self._delegate.engine_found_disk_full(error)
-            return None
-        self._waiting.setdefault(index, []).append((term, landed))
-        return frame
-
     def _peer(self, name: str) -> PeerNode:
         """One object per name, for good: the engine's tables are keyed by it."""
         if name not in self._peers:
@@ -406,7 +399,6 @@ class Engine(SyncObj):  # type: ignore[misc]
     def _follow_role(self, _: int, state: int) -> None:
         self.role = _ROLES[state]
         self.is_leader = self.role is Role.LEADER
-        self.is_leader_ready = False
 
     # Overrides -------------------------------------------------------------------------------
 
@@ -430,7 +422,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         pass
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        return self._delegate.engine_applies()
+        return False
 
     def _SyncObj__deleteEntriesFrom(self, fromIDx: int) -> None:
         raise AssertionError(f"the engine wants to truncate from {fromIDx}: admission should have done it")

@@ -45,7 +45,7 @@ class Handshake:
         context = self._context
         if context.snapshot_loader.is_lost:
             return WHY_NOT_VOTING
-        return context.peers.why_not_voting(context.engine, context.raft_log.last_index == 0)
+        return context.peers.why_not_voting(context.raft_log)
 
     def why_refuse(self, peer_id: str, identity: PeerIdentity) -> str | None:
         """Why that peer can have no session; None: it can."""
@@ -64,12 +64,12 @@ class Handshake:
             return verdict
         if context.snapshot_loader.is_lost:
             return None  # it does not know the members, and takes nothing from a peer that it cannot check
-        engine = context.engine
+        engine, raft_log = context.engine, context.raft_log
         # The only voter knows as much as a leader, even before it has elected itself.
         me = context.config.node_id
         is_alone = context.members.current.voters == {me} and context.peers.may_elect(me)
         return context.peers.why_refuse(
-            peer_id, identity, engine.commit_index, leads=engine.is_leader or is_alone
+            peer_id, identity, raft_log.commit_index, leads=engine.is_leader or is_alone
         )
 
     def _logged_birth_id(self) -> bytes:

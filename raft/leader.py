@@ -15,10 +15,10 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage, SnapshotReply
-from quorumlog.raft.base.short import SMALL_BYTES
+from quorumlog.raft import quorum
+from quorumlog.raft.base.messages import SMALL_BYTES, Reply, short_append
 from quorumlog.raft.catch_up import CatchUpReader
 from quorumlog.raft.context import ReplicaContext
-from quorumlog.raft.log import term_or_none
 from quorumlog.raft.progress import Progress, State
 from quorumlog.raft.snapshot import SnapshotSender
 from quorumlog.storage.errors import Damaged
@@ -34,6 +34,7 @@ SINGLE_NODE_S: Final = 0.9  # how much later a leader without peers does the wor
 
 # Looking up a member of an enum is slow in Python 3.11.
 _MATCHED: Final = AppendReply.MATCHED
+_SYNC_ALWAYS: Final = entry_pb2.SYNC_ALWAYS
 _REPLICATE: Final = State.REPLICATE
 
 
@@ -78,7 +79,7 @@ class Leader:
         self._is_heartbeat = False
 
     def _check(self) -> None:
-        commit_index = self._engine.commit_index
+        commit_index = self._raft_log.commit_index
         assert self._strict_commit <= commit_index, f"{self._strict_commit} is safe, {commit_index} committed"
         if self._engine.is_leader:
             last_index = self._raft_log.last_index
@@ -126,7 +127,9 @@ class Leader:
     def counts(self, peer_id: str) -> bool:
         """Is this peer a voter, by the directory of its session too?"""
         progress = self.progress.get(peer_id)
-        return progress is not None and self._peers.count(peer_id, progress.voter, self._engine.commit_index)
+        return progress is not None and self._peers.count(
+            peer_id, progress.voter, self._raft_log.commit_index
+        )
 
     def index_in_step(self, index: int) -> int:
         """Return the last entry up to `index` that every peer holds to which entries stream now."""
@@ -177,25 +180,22 @@ class Leader:
         return progress is not None and progress.match >= index
 
     def others_hold(self, index: int) -> bool:
-        """Would the other voters be a majority without this node, and do they hold that entry?"""
-        holding = sum(
-            self.counts(peer_id) and progress.match >= index for peer_id, progress in self.progress.items()
-        )
-        return 2 * holding > len(self._raft_log.members.current.voters)
+        """Return whether a majority holds the entry without counting this node."""
+        holders = self._voters_where(lambda progress: progress.match >= index)
+        return quorum.is_majority(holders, self._members.current.voters)
 
     def mark_catch_up_target(self) -> None:
         """With each heartbeat: a peer that keeps up holds the entries committed now when the next is due."""
         for progress in self.progress.values():
-            progress.catch_up_target = self._engine.commit_index
+            progress.catch_up_target = self._raft_log.commit_index
 
-    def is_majority(self, says: Callable[[Progress], bool], voters: Collection[str]) -> bool:
-        """Do more than half of the voters say so? This node is one of them, and does."""
-        yes = 1 + sum(
-            self.counts(peer_id) and says(progress)
-            for peer_id, progress in self.progress.items()
-            if peer_id in voters
-        )
-        return 2 * yes > len(voters)
+    def has_majority(self, condition: Callable[[Progress], bool]) -> bool:
+        """Return whether this node and the peers that meet the condition form a majority."""
+        nodes = [self._node_id, *self._voters_where(condition)]
+        return quorum.is_majority(nodes, self._members.current.voters)
+
+    def _voters_where(self, condition: Callable[[Progress], bool]) -> list[str]:
+        return [name for name, progress in self.progress.items() if self.counts(name) and condition(progress)]
 
     def policy_applied(self, index: int, policy: int) -> None:
         """Entry `index` was applied: later entries of this node are committed under that policy."""
@@ -209,35 +209,39 @@ class Leader:
     @property
     def strict_commit(self) -> int:
         """Entries up to it are on the disks of a majority: no power cut takes them back."""
-        if self._strict_after is not None and self._engine.commit_index > self._strict_after:
-            self._strict_commit = self._engine.commit_index
+        if self._strict_after is not None and self._raft_log.commit_index > self._strict_after:
+            self._strict_commit = self._raft_log.commit_index
         return self._strict_commit
 
     def confirmed(self, synced: int) -> tuple[int, int]:
         """Of entries up to `synced`, return the last one committed under `always`, and the last one
         committed.
         """
-        weak = min(synced, self._engine.commit_index)
+        weak = min(synced, self._raft_log.commit_index)
         return min(weak, self.strict_commit), weak
 
     # Replies ---------------------------------------------------------------------------------
 
-    def on_reply(self, peer_id: str, reply: AppendReply) -> bool:
-        """Take a reply of this term. True: there is something to send to that peer now."""
+    def handle_append_reply(self, peer_id: str, reply: Reply, now: float) -> bool:
+        """Record a reply of the current term. Return whether that peer should be sent something now."""
         progress = self.progress.get(peer_id)
         if progress is None:
             return True
-        if (number := reply.round) > progress.round_seen:
-            progress.round_seen = number
-        now = progress.heard_at = progress.clock_read_at = self._clock()
-        progress.voter, progress.lacks_files = reply.voter, reply.lacks_files
-        progress.awaited, progress.clock_ms = reply.awaited, reply.clock_ms
-        progress.synced = reply.synced_index
-        outcome, index, last_index = reply.outcome, reply.index, self._raft_log.last_index
+        (
+            outcome, index, entry_term, round_number,
+            progress.voter, progress.lacks_files, progress.awaited, progress.clock_ms, progress.synced,
+        ) = reply  # fmt: skip
+        if round_number > progress.round_seen:
+            progress.round_seen = round_number
+        progress.heard_at = progress.clock_read_at = now
+        last_index, commit_index = self._raft_log.last_index, self._raft_log.commit_index
         if outcome == _MATCHED:
-            if index > last_index or (reply.entry_term != self._engine.term and self._contradicts(reply)):
+            if index > last_index or (entry_term != self._engine.term and self._conflicts(index, entry_term)):
                 logger.error(
-                    "%s holds entries up to %d as committed that this log lost: stopping it", peer_id, index
+                    "%s has committed entries up to %d that this leader lost in a power failure: "
+                    "it will exit, and discard them when it restarts",
+                    peer_id,
+                    index,
                 )
                 progress.contradicted(min(index, last_index))
             else:
@@ -247,33 +251,19 @@ class Leader:
             progress.refused()
         elif outcome == AppendReply.RESET:
             progress.reset(index, last_index)
-        self._count_reply(peer_id, progress, now)
-        return progress.is_due(last_index, self._engine.commit_index)
-
-    def on_acknowledged(self, peer_id: str, index: int, clock_ms: int, awaited: bool, now: float) -> bool:
-        """As `on_reply`, for a short message of a member about an entry of this log."""
-        progress = self.progress[peer_id]
-        progress.heard_at = progress.clock_read_at = now
-        progress.voter, progress.lacks_files = True, False
-        progress.awaited, progress.clock_ms, progress.synced = awaited, clock_ms, index
-        progress.matched(index)
-        if index > self._engine.applied_index:  # otherwise the next heartbeat's reply counts it
-            self._stages.held(peer_id, index, now)
-            self._count_reply(peer_id, progress, now)
-        return progress.is_due(self._raft_log.last_index, self._engine.commit_index)
-
-    def _count_reply(self, peer_id: str, progress: Progress, now: float) -> None:
-        if self._peers.count(peer_id, progress.voter, self._engine.commit_index):
+        if self._peers.count(peer_id, progress.voter, commit_index):
             self._engine.heard_follower(peer_id, now)
             self._count(progress)
+        return progress.is_due(last_index, commit_index)
 
-    def _contradicts(self, reply: AppendReply) -> bool:
-        """Does the peer hold a committed entry that this log lacks?
+    def _conflicts(self, index: int, entry_term: int) -> bool:
+        """Return whether a peer has a committed entry that differs from this log's.
 
-        A power loss under a weak sync policy can take one from a majority. That majority's log counts now.
+        Under a weak sync policy, a power failure can remove a committed entry from a majority. The log of
+        that majority then prevails.
         """
-        ours = term_or_none(self._raft_log, reply.index)
-        return bool(ours and reply.entry_term) and ours != reply.entry_term
+        ours = self._raft_log.term_or_none(index)
+        return bool(ours and entry_term) and ours != entry_term
 
     def on_snapshot_reply(self, peer_id: str, reply: SnapshotReply) -> None:
         """Take a reply of this term."""
@@ -290,13 +280,16 @@ class Leader:
         """A sync has finished here: count the replies that waited for it."""
         self._stages.held(self._node_id, self._log.durable_index, self._clock())
         for peer_id, progress in self.progress.items():
-            if progress.match > self._engine.commit_index and self.counts(peer_id):
+            if progress.match > self._raft_log.commit_index and self.counts(peer_id):
                 self._count(progress)
 
     def has_news(self) -> bool:
-        """Does a peer hold, as durably as this node, an entry that is not committed yet?"""
-        commit_index = self._engine.commit_index
-        return any(progress.counted > commit_index for progress in self.progress.values())
+        """Return whether a peer's counted entries go beyond the commit index."""
+        commit_index = self._raft_log.commit_index
+        for progress in self.progress.values():  # noqa: SIM110 - a generator costs twice as much, per reply
+            if progress.counted > commit_index:
+                return True
+        return False
 
     def _count(self, progress: Progress) -> None:
         """Count the copies of a voter, as far as the entries are durable here."""
@@ -305,22 +298,20 @@ class Leader:
             progress.counted = index
 
     def advance_commit(self) -> bool:
-        """Raft's commit rule: commit the last entry of this term that a majority holds. True: it is new."""
-        engine, voters = self._engine, self._members.current.voters
-        commit_index, needed = engine.commit_index, len(voters) // 2  # beside this node
-        held = []
+        """Commit the last entry that a majority holds (§5.3). Return whether the commit index rose."""
+        raft_log, voters = self._raft_log, self._members.current.voters
+        held = [raft_log.last_index]
         for peer_id, progress in self.progress.items():
-            if progress.counted > commit_index and peer_id in voters:
+            if peer_id in voters:
                 held.append(progress.counted)
-        if len(held) < needed:
+        # The majority must include this node's own disk.
+        index = self._durability.countable(quorum.majority_value(held, voters) or 0)
+        # Only an entry of the current term is committed by counting replicas (§5.4.2).
+        if index <= raft_log.commit_index or index < self._engine.no_op_index:
             return False
-        held.sort()
-        index = self._durability.countable(held[-needed] if needed else self._raft_log.last_index)
-        if index <= commit_index or index < engine.no_op_index:
-            return False
-        assert engine.is_leader, "only a leader commits by counting"
+        assert self._engine.is_leader, "only a leader commits by counting"
         self._durability.check(index)
-        engine.commit_to(index)
+        raft_log.commit_to(index)
         self._stages.committed(index)
         return True
 
@@ -355,12 +346,14 @@ class Leader:
         self.replicate(now, heartbeat=heartbeat, confirm=confirm)
 
     def broadcast(self, frame: Frame) -> bool:
-        """Send the newest entry to the peers that have been sent all others. False: one of them has not.
+        """Send the newest entry in one short message to the peers that have been sent all earlier ones.
 
-        Only for a small entry that follows one of this term, under the policy `always`.
+        It is a cheaper `replicate` for the fast path. Returns False if `replicate` still has work.
         """
         index, ready, are_all_ready = frame.index, [], True
-        commit_index = self._engine.commit_index
+        if self.is_silent or not self._fits_short(index - 1, frame.size):
+            return False
+        commit_index = self._raft_log.commit_index
         for peer_id, progress in self.progress.items():
             if progress.next == index and progress.may_send() and self._network.has_capacity(peer_id):
                 progress.sent(index, frame.size)
@@ -368,9 +361,14 @@ class Leader:
                 ready.append(peer_id)
             elif peer_id in self._sessions:
                 are_all_ready = False
-        short = True, False, frame.term, index - 1, commit_index, 0
+        short = short_append(frame.term, index - 1, commit_index)
         self._network.send_short(ready, short, b"".join((frame.header, *frame.parts)))
         return are_all_ready
+
+    def _fits_short(self, previous: int, size: int) -> bool:
+        """Return whether a short message can carry an entry of that size after entry `previous`."""
+        is_strict = self._durability.policy == _SYNC_ALWAYS
+        return is_strict and previous >= self._engine.no_op_index and size <= SMALL_BYTES
 
     def replicate(self, now: float, *, heartbeat: bool = False, confirm: bool = False) -> None:
         """Send each peer what is due: entries, a probe, a snapshot or the commit index. See `send`."""
@@ -379,7 +377,7 @@ class Leader:
         self._must_reply = heartbeat or confirm
         self._is_heartbeat = heartbeat
         next_push = math.inf
-        last_index, commit_index = self._raft_log.last_index, self._engine.commit_index
+        last_index, commit_index = self._raft_log.last_index, self._raft_log.commit_index
         for peer_id, progress in self.progress.items():
             if heartbeat:
                 progress.repeat_probe()
@@ -425,7 +423,7 @@ class Leader:
             return
         sent = self._send_entries(peer_id, progress)
         is_due = progress.awaited or (progress.push_at is not None and now >= progress.push_at)
-        news = is_due and progress.commit_sent < self._engine.commit_index
+        news = is_due and progress.commit_sent < self._raft_log.commit_index
         if not sent and progress.state is State.REPLICATE and (news or self._must_reply):
             self._send_append(peer_id, progress.next - 1, [], 0, 0)
 
@@ -458,18 +456,18 @@ class Leader:
         *,
         must_reply: bool = False,
     ) -> None:
-        engine, progress, policy = self._engine, self.progress[peer_id], self._durability.policy
+        term, commit_index, progress = self._engine.term, self._raft_log.commit_index, self.progress[peer_id]
         self._round += 1
         number = self._round if must_reply or self._must_reply else 0
-        progress.commit_sent, progress.push_at = engine.commit_index, None
-        is_own = previous >= engine.no_op_index
-        if is_own and not number and count <= 1 and size <= SMALL_BYTES and policy == entry_pb2.SYNC_ALWAYS:
-            short = True, False, engine.term, previous, engine.commit_index, 0
+        progress.commit_sent, progress.push_at = commit_index, None
+        if not number and count <= 1 and self._fits_short(previous, size):
+            short = short_append(term, previous, commit_index)
             self._network.send_short((peer_id,), short, b"".join(buffers))
             return
-        previous_term = engine.term if is_own else self._raft_log.term_at(previous)
+        previous_term = term if previous >= self._engine.no_op_index else self._raft_log.term_at(previous)
         assert previous_term is not None, f"entry {previous} before a message is not here"
-        self._message.term, request = engine.term, self._request
+        self._message.term, request = term, self._request
         request.previous_index, request.previous_term, request.count = previous, previous_term, count
-        request.commit_index, request.round, request.sync_policy = engine.commit_index, number, policy
+        request.commit_index, request.round = commit_index, number
+        request.sync_policy = self._durability.policy
         self._network.send(peer_id, self._message, buffers)

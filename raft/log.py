@@ -21,13 +21,11 @@ are read from their segment.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Final
 
 from quorumlog.proto.checksum import Buffer
-from quorumlog.raft.engine import ENGINE_NO_OP
-from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.membership import Members
 from quorumlog.storage import format as layout
 from quorumlog.storage.errors import Damaged
@@ -99,105 +97,24 @@ class RecentFrames:
         self.cost -= cost_of(self._frames.popleft())
 
 
-class LogView(Protocol):
-    """Admission's view of the raft_log."""
-
-    @property
-    def last_index(self) -> int: ...
-
-    def term_at(self, index: int) -> int | None:
-        """Term of an entry that is here, or of the stub before the first; None elsewhere."""
-
-    def first_index_of_term_at(self, index: int) -> int:
-        """First index of the run of equal terms that `index` stands in."""
+# Called with an entry's results once it is applied, or with None if another entry took its index.
+AppliedCallback = Callable[[Sequence[object] | None], None]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Accepted:
-    """The message may be delivered in this form."""
+    """The result of a successful consistency check."""
 
-    previous_index: int
-    previous_term: int
-    frames: Sequence[Frame]  # those that are new here
-    truncate_from: int | None  # a conflict: delete from here first
-    commit_index: int  # never beyond what this message verified
-
-    @property
-    def verified_index(self) -> int:
-        """Up to here this log is the leader's."""
-        return self.previous_index + len(self.frames)
+    frames: Sequence[Frame]  # the entries that this log lacks
+    truncate_from: int | None  # the first conflicting entry, which must be deleted with all after it
+    verified_index: int  # after the append, this log matches the leader's up to here
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Rejected:
-    """The previous entry is not here: the leader should go on from `hint`."""
+    """The log lacks the entry that precedes the message. The leader should resume at `hint`."""
 
     hint: int
-
-
-def check_append(
-    log: LogView,
-    commit_index: int,
-    previous_index: int,
-    previous_term: int,
-    leader_commit: int,
-    frames: Sequence[Frame],
-) -> Accepted | Rejected:
-    """Decide about an append of the current term's leader.
-
-    Everything committed here is in that leader's log too (leader completeness). So of a message that begins
-    at or below the commit index only the part behind it counts: nothing below can be truncated.
-    """
-    verified = previous_index + len(frames)
-    if previous_index < commit_index:
-        kept = frames[commit_index - previous_index :]
-        for frame in frames[: commit_index - previous_index]:
-            known = term_or_none(log, frame.index)
-            assert known is None or known == frame.term, (
-                f"committed entry {frame.index} is of term {known} here and of {frame.term} at the leader: "
-                "a power loss under a weak sync policy took it from a majority"
-            )
-        previous_index, previous_term, frames = commit_index, _present(log, commit_index), kept
-        verified = max(verified, commit_index)
-    elif previous_index > log.last_index:
-        return Rejected(max(log.last_index, commit_index) + 1)
-    elif not matches(log, previous_index, previous_term):
-        return Rejected(max(log.first_index_of_term_at(previous_index), commit_index + 1))
-    known_count = _count_known(log, frames)
-    if known_count:
-        previous_index, previous_term = frames[known_count - 1].index, frames[known_count - 1].term
-        frames = frames[known_count:]
-    conflict = frames[0].index if frames and frames[0].index <= log.last_index else None
-    assert conflict is None or conflict > commit_index, f"would truncate committed entry {conflict}"
-    return Accepted(previous_index, previous_term, frames, conflict, min(leader_commit, verified))
-
-
-def matches(log: LogView, previous_index: int, previous_term: int) -> bool:
-    """Raft's consistency check: does this log have the entry that a message continues?"""
-    return log.term_at(previous_index) == previous_term
-
-
-def term_or_none(log: LogView, index: int) -> int | None:
-    """Return the entry's term; None if it is not here, or lost with the index of a damaged segment."""
-    try:
-        return log.term_at(index)
-    except Damaged:
-        return None
-
-
-def _present(log: LogView, index: int) -> int:
-    term = log.term_at(index)
-    assert term is not None, f"committed entry {index} is not here"
-    return term
-
-
-def _count_known(log: LogView, frames: Sequence[Frame]) -> int:
-    count = 0
-    for frame in frames:
-        if log.term_at(frame.index) != frame.term:
-            break
-        count += 1
-    return count
 
 
 @dataclass(slots=True, eq=False)
@@ -220,12 +137,18 @@ class RaftLog:
     - `members` follows the log: a configuration holds from its append until its truncation.
     """
 
-    def __init__(self, log: Log, hard_state: HardState, members: Members) -> None:
+    def __init__(self, log: Log, members: Members) -> None:
         self.log = log
         self.members = members
-        self._hard_state = hard_state
+        self.commit_index = self.applied_index = 0
+        self._callbacks: dict[int, list[tuple[int, AppliedCallback]]] = {}  # by index, with the entry's term
         self._recent = RecentFrames()
         self._follow_log()
+
+    def start_at(self, base: int) -> None:
+        """Take the commit and applied indexes from a snapshot that covers the entries before `base`."""
+        self.commit_index = self.applied_index = base - 1
+        self._callbacks = {index: each for index, each in self._callbacks.items() if index >= base}
 
     def find_members(self, base: int, state: bytes) -> None:
         """Take the configurations of the log from `base` on, committed or not; `state`: the one before."""
@@ -237,9 +160,8 @@ class RaftLog:
         """The log or its state was replaced: that configuration holds before entry `base`."""
         self._recent.clear()
         self._follow_log()
+        self.start_at(base)
         self.find_members(base, membership)
-
-    # For the sender and the applier ----------------------------------------------------------
 
     @property
     def first_index(self) -> int:
@@ -255,6 +177,13 @@ class RaftLog:
             return self.last_term if index == self.last_index else None
         frame = self._recent.at(index)
         return frame.term if frame is not None else self.log.term_at(index)
+
+    def term_or_none(self, index: int) -> int | None:
+        """Like `term_at`, but return None if corruption has made the term unreadable."""
+        try:
+            return self.term_at(index)
+        except Damaged:
+            return None
 
     def first_index_of_term_at(self, index: int) -> int:
         """First index of the run of equal terms around `index` (bisection: terms never fall)."""
@@ -301,9 +230,38 @@ class RaftLog:
         """Would an entry that this node appends as a leader start a segment?"""
         return self.log.should_roll(payload_size)
 
-    def truncate_from(self, index: int, commit_index: int) -> None:
-        """Delete a conflicting tail. Only admission calls it, and never at or below the commit index."""
-        assert index > commit_index, f"truncating {index}, but {commit_index} is committed"
+    def check_append(
+        self, previous_index: int, previous_term: int, frames: Sequence[Frame]
+    ) -> Accepted | Rejected:
+        """Run the consistency check of AppendEntries (§5.3), and find the new entries. It changes nothing.
+
+        The leader has every entry that is committed here (§5.4.3), so those need no check. Entries that
+        match are kept, even if the message ends before them.
+        """
+        verified = previous_index + len(frames)
+        if previous_index < self.commit_index:
+            committed = self.commit_index - previous_index
+            for frame in frames[:committed]:
+                known = self.term_or_none(frame.index)
+                assert known is None or known == frame.term, (
+                    f"committed entry {frame.index} is of term {known} here and of {frame.term} at the "
+                    "leader: a power loss under a weak sync policy took it from a majority"
+                )
+            frames, verified = frames[committed:], max(verified, self.commit_index)
+        elif previous_index > self.last_index:
+            return Rejected(self.last_index + 1)
+        elif self.term_at(previous_index) != previous_term:
+            return Rejected(max(self.first_index_of_term_at(previous_index), self.commit_index + 1))
+        for number, frame in enumerate(frames):
+            if frame.index > self.last_index:
+                return Accepted(frames[number:], None, verified)
+            if self.term_at(frame.index) != frame.term:
+                return Accepted(frames[number:], frame.index, verified)
+        return Accepted((), None, verified)
+
+    def truncate_from(self, index: int) -> None:
+        """Delete a conflicting entry and all that follow it (§5.3)."""
+        assert index > self.commit_index, f"truncating {index}, but {self.commit_index} is committed"
         self.log.truncate_from(index)
         self._recent.truncate_from(index)
         self.members.truncated_from(index)
@@ -318,47 +276,31 @@ class RaftLog:
             self.last_index, self.last_term, self._last_chain = frame.index, frame.term, frame.chain
             self._recent.add(frame)
 
-    # For the engine --------------------------------------------------------------------------
-
-    def __len__(self) -> int:
-        return self.last_index - self.first_index + 2  # with the stub
-
-    def __getitem__(self, item: int) -> tuple[None, int, int]:
-        if item == -1:
-            return None, self.last_index, self.last_term
-        index = self.first_index - 1 + item
-        return None, index, self._term_or_fail(index)
-
-    def add(self, command: Any, idx: int, term: int) -> Frame:
-        """Frame and append this leader's own entry: a Draft, or the engine's no-op. Raises as `append`."""
-        draft: Draft = Draft(layout.KIND_NO_OP, (), 0) if command == ENGINE_NO_OP else command
+    def append_new(self, draft: Draft, term: int, on_applied: AppliedCallback | None = None) -> Frame:
+        """Append a leader's own entry. Raises as `append` does."""
         flags = layout.STARTS_SEGMENT if draft.rolls or self.log.should_roll(draft.size) else 0
-        frame = Frame.build(idx, term, draft.kind, draft.parts, flags, self._last_chain)
+        frame = Frame.build(self.last_index + 1, term, draft.kind, draft.parts, flags, self._last_chain)
         self.append((frame,))
+        if on_applied is not None:
+            self._callbacks.setdefault(frame.index, []).append((term, on_applied))
         return frame
 
-    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        self._hard_state.save(term, votedForNodeId)
+    def commit_to(self, index: int) -> None:
+        """Raise the commit index; it never falls."""
+        if index > self.commit_index:
+            assert index <= self.last_index, f"committing entry {index}, which is not here"
+            self.commit_index = index
 
-    def getCurrentTerm(self) -> int:
-        return self._hard_state.term
+    def follow_commit(self, leader_commit: int, verified_index: int) -> None:
+        """Adopt the leader's commit index, as far as this log is known to match the leader's (Figure 2)."""
+        self.commit_to(min(leader_commit, verified_index))
 
-    def getVotedForNodeId(self) -> str | None:
-        return self._hard_state.vote
-
-    def getRaftCommitIndex(self) -> int:
-        return self.first_index - 1  # overwritten at start by the index of the loaded state
-
-    def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Not kept: a persisted commit index lets a node that lost its tail commit entries of its own."""
-
-    def onOneSecondTimer(self) -> None:
-        pass
-
-    def _destroy(self) -> None:
-        pass
-
-    # Inside ----------------------------------------------------------------------------------
+    def advance_applied(self, index: int) -> Sequence[tuple[int, AppliedCallback]]:
+        """Mark the next entry as applied. Return the callbacks for its index, each with its entry's term."""
+        applied, committed = self.applied_index, self.commit_index
+        assert index == applied + 1 <= committed, (index, applied, committed)
+        self.applied_index = index
+        return self._callbacks.pop(index, ())
 
     def _term_or_fail(self, index: int) -> int:
         term = self.term_at(index)
@@ -368,8 +310,3 @@ class RaftLog:
     def _follow_log(self) -> None:
         log = self.log
         self.last_index, self.last_term, self._last_chain = log.last_index, log.last_term, log.last_chain
-
-
-def total_size(frames: Sequence[Frame]) -> int:
-    """Bytes that they take in a segment."""
-    return sum(frame.size for frame in frames)

@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from quorumlog.proto.entry_pb2 import Member
+from quorumlog.raft import quorum
 from quorumlog.raft.base.errors import Dropped, MembershipRefused
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.context import ReplicaContext
@@ -64,7 +65,7 @@ class MemberChanges:
     @property
     def is_pending(self) -> bool:
         """Is the newest change not committed yet?"""
-        return self._current.index > self._engine.commit_index
+        return self._current.index > self._raft_log.commit_index
 
     @property
     def is_settling(self) -> bool:
@@ -112,7 +113,7 @@ class MemberChanges:
             raise MembershipRefused(f"{node_id} leads: it has to hand over before it is removed")
         voters = self._current.voters - {node_id}
         alive = {name for name in voters if self._is_responsive(name)}
-        if 2 * len(alive) <= len(voters):
+        if not quorum.is_majority(alive, voters):
             raise MembershipRefused(
                 f"without {node_id} only {len(alive)} of {len(voters)} voters would answer: no majority"
             )
@@ -144,7 +145,7 @@ class MemberChanges:
         if node_id not in voters:
             return True, f"{node_id} is a learner: it is not counted"
         rest = [name for name in voters - {node_id} if self._keeps_up(name)]
-        needed = len(voters) // 2 + 1
+        needed = quorum.majority(voters)
         if len(rest) < needed:
             return False, f"{needed} of {len(voters)} voters are needed, {len(rest)} others keep up"
         if node_id == self._node_id:
@@ -226,7 +227,8 @@ class MemberChanges:
         landed = partial(self._landed, pending, index, term)
         has_room = self._alarms.ensure_space(len(payload), 1, rolls=rolls)
         if not (
-            has_room and self._engine.append(Draft(layout.KIND_MEMBERSHIP, (payload,), len(payload)), landed)
+            has_room
+            and self._proposer.append(Draft(layout.KIND_MEMBERSHIP, (payload,), len(payload)), landed)
         ):
             if pending is not None:
                 pending.resolve(self._alarms.refusal())

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from quorumlog.raft.base.peer_identity import PeerIdentity
-from quorumlog.raft.engine import Engine
 from quorumlog.raft.hard_state import HardState
+from quorumlog.raft.log import RaftLog
 from quorumlog.raft.membership import Members
 
 
@@ -84,7 +84,7 @@ class Peers:
             return False
         return not member.directory_id or member.directory_id == identity.directory_id
 
-    def why_not_voting(self, engine: Engine, log_is_empty: bool) -> str | None:
+    def why_not_voting(self, raft_log: RaftLog) -> str | None:
         """Return why this node's votes and copies do not count, for people; None: they do."""
         me, members = self._node_id, self._members.current.members
         if me not in members:
@@ -93,7 +93,7 @@ class Peers:
             return f"{me} is a learner: it becomes a full member when it has caught up"
         if self._hard_state.voter:
             return None
-        if engine.term == 0 and log_is_empty:
+        if self._hard_state.term == 0 and raft_log.last_index == 0:
             unseen = ", ".join(sorted(set(members) - self._untouched))
             return (
                 f"the data directory is empty: it votes when {unseen} turn out to be empty too, which founds "
@@ -101,18 +101,18 @@ class Peers:
             )
         return "the data directory is new here: it votes when the leader has written it into the log"
 
-    def make_voter(self, engine: Engine, log_is_empty: bool) -> bool:
+    def make_voter(self, raft_log: RaftLog) -> bool:
         """Make this directory a voter if it is time (see membership.py). True: it was. Raises NoSpace."""
         if self._hard_state.voter:
             return False
         members, me = self._members, self._node_id
         founds = (
-            engine.term == 0
-            and log_is_empty
+            self._hard_state.term == 0
+            and raft_log.last_index == 0
             and members.is_voter(me)
             and self._untouched >= set(members.current.members)
         )
-        bound = members.binds(me, self.identities[me].directory_id, engine.commit_index)
+        bound = members.binds(me, self.identities[me].directory_id, raft_log.commit_index)
         if not (founds or bound or members.is_learner(me)):
             return False
         self._hard_state.become_voter()

@@ -20,17 +20,20 @@ from functools import partial
 from typing import Final
 
 from quorumlog.proto.entry import entry_parts
+from quorumlog.proto.entry_pb2 import SYNC_ALWAYS
 from quorumlog.proto.invariants import checked
 from quorumlog.raft.base.alarms import Alarms
 from quorumlog.raft.base.errors import Busy, Dropped, OutcomeUnknown, RaftError, Stopping, Unsupported
 from quorumlog.raft.base.fair_queue import FairQueue
+from quorumlog.raft.base.messages import SMALL_BYTES
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.base.stages import UNTIMED, EntryTimes
 from quorumlog.raft.cluster_clock import ClusterClock
 from quorumlog.raft.context import ReplicaContext
-from quorumlog.raft.log import Draft
+from quorumlog.raft.log import AppliedCallback, Draft
 from quorumlog.raft.transfer import Transfer
 from quorumlog.storage import format as layout
+from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.frame import Frame
 
 GROUP_BYTES_MAX: Final = 256 << 10  # enough that another command would not make the entry cheaper
@@ -42,6 +45,8 @@ OWN_BYTES: Final = 4 << 20  # of these, for the cluster's own commands alone
 TURN_BYTES: Final = 64 << 10  # of an owner, before the next one has its turn
 QUEUE_COUNT_MAX: Final = 100_000
 GROUP_COUNT_MAX: Final = 4_096  # commands in one entry: bounds the work of applying it
+
+CALM_COUNT: Final = 8  # commands that must arrive alone before the fast path resumes; it keeps group commit
 
 CHECKED_MAX: Final = 100  # under tests: each call counts the bytes of a queue that is not longer
 
@@ -133,9 +138,11 @@ class ProposalSet:
         held = queue.held_by(owner)
         return free >= OWN_BYTES and (not held or held + size <= free)
 
-    def watch(self, deadline: float, resolve: Callable[[Outcome], None]) -> PendingProposal:
-        """Give a deadline to a command that bypasses the queue."""
-        pending = PendingProposal(_RELEASED, deadline, resolve, 0)
+    def watch(
+        self, deadline: float, resolve: Callable[[Outcome], None], proposal: Proposal = _RELEASED
+    ) -> PendingProposal:
+        """Track the deadline of a command that bypasses the queue."""
+        pending = PendingProposal(proposal, deadline, resolve, proposal.size)
         heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
         return pending
 
@@ -256,54 +263,89 @@ class Proposer:
         self._cluster_clock = cluster_clock
         self._wake = context.host.wake
         self._transfer = transfer
+        self._log = context.log
+        self._crowded = 0  # commands that must still arrive alone; see CALM_COUNT
 
     def propose(
         self, proposal: Proposal, timeout_s: float, resolve: Callable[[Outcome], None]
-    ) -> PendingProposal:
-        """Queue a command; `resolve` is called once, with its outcome. Raises NotProposed."""
+    ) -> Frame | None:
+        """Accept a command; `resolve` is called once, with its outcome. Raises NotProposed.
+
+        Returns its entry if it was appended at once. Otherwise the next tick calls `propose_waiting`.
+        """
         if self.is_stopping:
-            raise Stopping("this node is stopping")
+            raise Stopping("this node is shutting down")
         if not self._engine.is_leader:
             raise self._transfer.not_leader()
-        now = self._clock()
-        pending = self.proposals.offer(proposal, now + timeout_s, resolve)
-        pending.queued_at = now
-        self._wake()
-        return pending
+        now, frame = self._clock(), None
+        if self._is_alone(proposal) and self._may_append():
+            pending = self.proposals.watch(now + timeout_s, resolve, proposal)
+            pending.queued_at = now
+            frame = self._append_group([pending])
+        else:
+            self.proposals.offer(proposal, now + timeout_s, resolve).queued_at = now
+        if frame is None:
+            self._wake()
+        return frame
 
     def propose_waiting(self) -> None:
-        """Append the proposals that should become entries now."""
+        """Append the queued commands that should become entries now."""
         proposals = self.proposals
-        if not proposals.queued_count:
-            return
-        if self._transfer.in_progress:
-            return  # the target has to reach the end of this log
-        if not self._engine.is_leader_ready and not (
-            self._machine.feature_level and self._cluster_clock.has_agreed
-        ):
-            return  # an earlier leader's entry may still decide the feature level; replies bring the time
-        while proposals.queued_count and self._engine.is_leader and (group := proposals.next_group()):
-            level = self._machine.feature_level or self._peers.common_feature_level
-            if not (group := _refuse_above(level, group)):
-                continue
+        while proposals.queued_count and self._may_append() and (group := proposals.next_group()):
+            self._append_group(group)
+
+    def append(self, draft: Draft, on_applied: AppliedCallback) -> Frame | None:
+        """Append an entry in the current term (§5.3). Return None, with nothing changed, if the disk is full.
+
+        A copy-on-write file system can refuse a write even into allocated space.
+        """
+        assert self._engine.is_leader, "only a leader appends entries of its own"
+        try:
+            return self._raft_log.append_new(draft, self._engine.term, on_applied)
+        except NoSpace as error:
+            self._alarms.disk_full(error)
+            return None
+
+    def _may_append(self) -> bool:
+        """Return whether this node may append commands now."""
+        if self._transfer.in_progress:  # the target has to reach the end of this log
+            return False
+        if self._engine.is_leader_ready:
+            return True
+        # An earlier leader's entry may still set the feature level, and the time needs the voters' replies.
+        return self._engine.is_leader and bool(self._machine.feature_level) and self._cluster_clock.has_agreed
+
+    def _is_alone(self, proposal: Proposal) -> bool:
+        """Return whether a command should skip the queue: it is small, and the leader is idle."""
+        if not self.proposals.is_empty:
+            self._crowded = CALM_COUNT
+            return False
+        if self._crowded:
+            self._crowded -= 1
+            return False
+        size = proposal.size
+        return (
+            self._raft_log.applied_index == self._raft_log.last_index
+            and self._machine.sync_policy == SYNC_ALWAYS  # the end of its fsync then continues the work
+            and size <= SMALL_BYTES
+            and not proposal.rolls
+            and self._log.fits(size)
+        )
+
+    def _append_group(self, group: Sequence[PendingProposal]) -> Frame | None:
+        """Append one entry for the commands. Refuse those that need a higher feature level, or disk space."""
+        level = self._machine.feature_level or self._peers.common_feature_level
+        if not (group := _refuse_above(level, group)):
+            return None
+        draft = self._draft_of(group, level)
+        if not self._has_space(draft, self._alarms.ensure_space):
+            group = _refuse_for_space(group, self._alarms, keeps_urgent=True)
             draft = self._draft_of(group, level)
-            if not self._has_room(draft, self._alarms.ensure_space):
-                group = _refuse_for_space(group, self._alarms, keeps_urgent=True)
-                draft = self._draft_of(group, level)
-                if not group or not self._has_room(draft, self._alarms.ensure_urgent_space):
-                    _refuse_for_space(group, self._alarms, keeps_urgent=False)
-                    continue  # nothing else would wake for those behind it
-            self.append(draft, group)
-
-    def draft(self, fragments: Sequence[bytes], bodies: Sequence[bytes], level: int) -> Draft:
-        """Return the entry of these commands, with the cluster's time."""
-        parts = entry_parts(self._cluster_clock.entry_ms(), level, fragments, bodies)
-        return Draft(layout.KIND_COMMANDS, parts, sum(map(len, parts)))
-
-    def append(self, draft: Draft, group: Sequence[PendingProposal]) -> Frame | None:
-        """Append the entry of a group of proposals. None: the disk is full, and they were refused."""
+            if not group or not self._has_space(draft, self._alarms.ensure_urgent_space):
+                _refuse_for_space(group, self._alarms, keeps_urgent=False)
+                return None
         index, term, now = self._raft_log.last_index + 1, self._engine.term, self._clock()
-        frame = self._engine.append(draft, partial(self._landed, index, term, now))
+        frame = self.append(draft, partial(self._landed, index, term, now))
         if frame is None:
             _refuse_for_space(group, self._alarms, keeps_urgent=False)
         else:
@@ -311,15 +353,20 @@ class Proposer:
             self.proposals.proposed(index, term, group, self._durability.policy)
         return frame
 
-    def _has_room(self, draft: Draft, ensure: Callable[..., bool]) -> bool:
-        return ensure(draft.size, 1, rolls=draft.rolls or self._raft_log.next_rolls(draft.size))
+    def _has_space(self, draft: Draft, ensure: Callable[..., bool]) -> bool:
+        return ensure(draft.size, 1, rolls=draft.rolls or self._log.should_roll(draft.size))
 
     def _draft_of(self, group: Sequence[PendingProposal], level: int) -> Draft:
-        proposals = [pending.proposal for pending in group]
-        bodies = [body for proposal in proposals for body in proposal.bodies]
-        draft = self.draft([proposal.fragment for proposal in proposals], bodies, level)
-        draft.rolls = any(proposal.rolls for proposal in proposals)
-        return draft
+        fragments: list[bytes] = []
+        bodies: list[bytes] = []
+        rolls = False
+        for pending in group:
+            proposal = pending.proposal
+            fragments.append(proposal.fragment)
+            bodies += proposal.bodies
+            rolls = rolls or proposal.rolls
+        parts = entry_parts(self._cluster_clock.entry_ms(), level, fragments, bodies)
+        return Draft(layout.KIND_COMMANDS, parts, sum(map(len, parts)), rolls)
 
     def _landed(self, index: int, term: int, began: float, results: Sequence[object] | None) -> None:
         """The engine's callback for an entry that this node proposed."""

@@ -62,7 +62,7 @@ class Reads:
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:
         self._engine = context.engine
-        self._members = context.members
+        self._raft_log = context.raft_log
         self._network = context.host.network
         self._sessions = context.peers.sessions
         self._clock = context.host.clock
@@ -105,7 +105,7 @@ class Reads:
         if self._round is not None or not self._waiting or not self._may_confirm:
             return False
         number = self._leader.next_round
-        self._round = Round(number, self._engine.commit_index, self._engine.term, self._take())
+        self._round = Round(number, self._raft_log.commit_index, self._engine.term, self._take())
         self._finish_round()  # alone, a node is its own majority
         return self._round is not None
 
@@ -178,8 +178,7 @@ class Reads:
         current = self._round
         if current is None or current.term != self._engine.term:
             return
-        voters = self._members.current.voters
-        if self._leader.is_majority(lambda progress: progress.round_seen >= current.number, voters):
+        if self._leader.has_majority(lambda progress: progress.round_seen >= current.number):
             self._round = None
             for read in current.reads:
                 read.resolve(current.index)

@@ -255,7 +255,7 @@ class SnapshotReceiver:
     def _is_redundant(self, message: InstallSnapshot) -> bool:
         if self._snapshot_loader.is_lost:
             return message.base < self._log.first_index  # of no use: this log begins later
-        if message.base - 1 <= self._engine.commit_index:
+        if message.base - 1 <= self._raft_log.commit_index:
             return True
         return self._raft_log.term_at(message.base - 1) == message.previous_term
 
@@ -275,7 +275,7 @@ class SnapshotReceiver:
         return incoming
 
     def _begin(self, incoming: Incoming) -> None:
-        assert incoming.header.base - 1 > self._engine.commit_index, "would take back committed entries"
+        assert incoming.header.base - 1 > self._raft_log.commit_index, "would take back committed entries"
         base, first_index, last_index = incoming.header.base, self._log.first_index, self._log.last_index
         if last_index < first_index:
             logger.info("this node is new: it begins with the state before entry %d", base)

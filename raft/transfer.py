@@ -69,7 +69,7 @@ class Transfer:
         """
         if not self._engine.is_leader:
             raise self.not_leader()
-        if not self._engine.is_leader_ready or self._members.current.index > self._engine.commit_index:
+        if not self._engine.is_leader_ready or self._members.current.index > self._raft_log.commit_index:
             raise TransferFailed("this leader has not committed its first entry, or a change of members, yet")
         if self._attempt is not None:
             raise TransferFailed(f"leadership is being handed to {self._attempt.target} already")

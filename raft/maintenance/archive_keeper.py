@@ -33,6 +33,7 @@ class ArchiveKeeper:
         self._archive = context.log.archive
         self._log = context.log
         self._engine = context.engine
+        self._raft_log = context.raft_log
         self._durability = context.durability
         self._replay_end = context.log.last_index
         self._machine = context.machine
@@ -101,7 +102,7 @@ class ArchiveKeeper:
 
     def _useless(self, unlisted: Iterable[int]) -> Sequence[int]:
         """Return the files that no entry can name any more, if what decided so is on this node's disk."""
-        applied = self._engine.applied_index
+        applied = self._raft_log.applied_index
         useless = [file for file in unlisted if file not in self._offered and not self._may_be_named(file)]
         self._useless_since = {file: self._useless_since.get(file, applied) for file in useless}
         return [file for file, index in self._useless_since.items() if index <= self._log.durable_index]
@@ -109,7 +110,7 @@ class ArchiveKeeper:
     def _may_be_named(self, file: int) -> bool:
         if archive_file(file) in self._log.fenced:
             # If it was replaced, no peer can repair it. If a new entry names it, it is fetched again.
-            return self._engine.applied_index < min(self._replay_end, self._log.last_index)
+            return self._raft_log.applied_index < min(self._replay_end, self._log.last_index)
         origin = self._archive.origins.get(file)
         return origin is None or self._machine.may_archive(origin)
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quorumlog.proto.peer_pb2 import FetchSegment, FilesHeld, HoldFiles, PeerMessage
+from quorumlog.raft import quorum
 from quorumlog.raft.base.errors import Busy, NotConfirmed, NotLeader, RaftError
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
@@ -36,6 +37,7 @@ class ArchiveReplicator:
     """See the module. One call at a time."""
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:
+        self._node_id = context.config.node_id
         self._engine = context.engine
         self._members = context.members
         self._sessions = context.peers.sessions
@@ -106,9 +108,8 @@ class ArchiveReplicator:
         self._wake()
 
     def _is_done(self, spread: _Replication, now: float) -> bool:
-        voters = self._members.current.voters
-        holding = 1 + sum(self._leader.counts(peer_id) for peer_id in spread.holders)
-        if 2 * holding <= len(voters):
+        holders = [self._node_id, *filter(self._leader.counts, spread.holders)]
+        if not quorum.is_majority(holders, self._members.current.voters):
             return False
         spread.grace_ends = min(spread.grace_ends, now + PATIENCE_S)
         return now >= spread.grace_ends or spread.holders >= self._sessions.keys()

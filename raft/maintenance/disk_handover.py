@@ -21,6 +21,7 @@ from functools import partial
 from typing import Final
 
 from quorumlog.proto.peer_pb2 import CheckSpace, CheckSpaceReply, PeerMessage
+from quorumlog.raft import quorum
 from quorumlog.raft.base.alarms import FREE_BYTES_MIN, Alarm
 from quorumlog.raft.base.errors import TransferFailed
 from quorumlog.raft.base.stages import EntryTimes
@@ -69,7 +70,7 @@ class SyncComparison:
         self.delay_s = (finished_at or now) - entry.appended_s
         voters, limit = self._members.current.voters, entry.appended_s + self.delay_s / SLOW_FACTOR
         faster = [name for name, held_at in entry.held_s.items() if name in voters and held_at < limit]
-        is_slow = self.delay_s >= SLOW_S and 2 * len(faster) > len(voters)
+        is_slow = self.delay_s >= SLOW_S and quorum.is_majority(faster, voters)
         total_s = self._total_s + min(self.delay_s, SAMPLE_S_MAX) if is_slow else self._total_s / 2
         self._entry = None if finished_at else entry
         if finished_at:
@@ -174,7 +175,9 @@ class DiskHandover:
     def _begin(self, better: Iterable[str], fault: str, *, backs_off: bool) -> bool:
         """Start a transfer to one of the `better` voters if they are a majority; return whether it began."""
         voters, progress = self._responsive(better), self._leader.progress
-        if self._clock() < self._retry_at or 2 * len(voters) <= len(self._context.members.current.voters):
+        if self._clock() < self._retry_at or not quorum.is_majority(
+            voters, self._context.members.current.voters
+        ):
             return False
         target = max(voters, key=lambda name: (name != self._last_target, progress[name].match))
         with contextlib.suppress(TransferFailed):  # a membership change has to be committed first

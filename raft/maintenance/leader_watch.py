@@ -6,6 +6,7 @@ import logging
 import math
 from typing import Final
 
+from quorumlog.raft import quorum
 from quorumlog.raft.base.status import Leadership
 from quorumlog.raft.context import ReplicaContext
 
@@ -55,7 +56,7 @@ class LeaderWatch:
         logger.warning(
             "no leader for %.0f s: an election needs %d of %d voters; %s",
             self.leaderless_s,
-            len(voters) // 2 + 1,
+            quorum.majority(voters),
             len(voters),
             f"not connected to {', '.join(missing)}" if missing else "all are connected, check their alarms",
         )

@@ -53,6 +53,7 @@ class Repairer:
         `leader_commit` returns the highest commit index that a leader has sent.
         """
         self._engine = context.engine
+        self._raft_log = context.raft_log
         self._leader_commit = leader_commit
         self._log = context.log
         self._sessions = context.peers.sessions
@@ -137,7 +138,7 @@ class Repairer:
         if self._engine.leader_id is None or file.base not in self._log.archive.differences.lacking:
             return False
         newest = max(self._log.last_index, self._leader_commit())
-        return self._engine.applied_index >= min(newest, self._report_after.setdefault(file, newest))
+        return self._raft_log.applied_index >= min(newest, self._report_after.setdefault(file, newest))
 
     # The scripts -----------------------------------------------------------------------------
 

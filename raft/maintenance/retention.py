@@ -89,7 +89,6 @@ class Retention:
         self._machine = context.machine
         self._worker = host.seal_worker
         self._clock = host.clock
-        self._members = context.members
         self._alarms = context.alarms
         self._leader = leader
         self.clock = RetentionClock(host.clock, cluster_clock.now_ms, cluster_clock.reached_ms)
@@ -135,8 +134,7 @@ class Retention:
             return True
         if self._log.durable_index < named:
             return False
-        voters = self._members.current.voters
-        return self._leader.is_majority(lambda each: min(each.match, each.synced) >= named, voters)
+        return self._leader.has_majority(lambda each: min(each.match, each.synced) >= named)
 
     def _waits_for_follower(self, base: int) -> bool:
         """Is there a peer that would need a snapshot then, and may still catch up?"""

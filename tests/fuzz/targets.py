@@ -40,7 +40,7 @@ from quorumlog.proto.token import BadToken, Token
 from quorumlog.proto.wire import frames as client_wire
 from quorumlog.proto.wire.frames import Splitter
 from quorumlog.raft.base.errors import DamagedHardState
-from quorumlog.raft.base.short import expand
+from quorumlog.raft.base.messages import expand
 from quorumlog.raft.hard_state import Saved
 from quorumlog.raft.network.wire import ATTACHMENT_BYTES_MAX, Decoder, WireError, encode
 from quorumlog.storage.errors import Damaged, UnknownVersion, WrongIdentity

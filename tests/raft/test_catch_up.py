@@ -47,7 +47,7 @@ class Lagging(Cluster):
         worker._loop.call_soon(worker.submit, work or held, done)
 
     def has_caught_up(self):
-        return self.behind.replica.engine.applied_index == self.source.replica.log.last_index
+        return self.behind.replica.raft_log.applied_index == self.source.replica.log.last_index
 
 
 def test_sealed_entries_are_never_read_on_the_event_loop(monkeypatch):

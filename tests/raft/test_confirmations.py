@@ -374,7 +374,9 @@ class PowerCuts(Cluster):
         """Do all hold and apply the same log to its end?"""
         if self.leader is None or not all(node.running for node in self.nodes.values()):
             return False
-        ends = {(up(node).engine.applied_index, up(node).raft_log.last_index) for node in self.nodes.values()}
+        ends = {
+            (up(node).raft_log.applied_index, up(node).raft_log.last_index) for node in self.nodes.values()
+        }
         return len(ends) == 1 and len(set(next(iter(ends)))) == 1
 
     def settle(self) -> None:
@@ -432,7 +434,7 @@ def test_what_a_majority_never_synced_is_no_reason_to_refuse_one_that_had_it(
     cluster.run(3.0)
     last = up(synced).log.durable_index
     assert last >= up(leader).log.durable_index + 10
-    assert last <= up(leader).engine.commit_index
+    assert last <= up(leader).raft_log.commit_index
     for node in (leader, other):  # as when a segment begins; the sync under way still hangs
         node.disk_delay = None
         up(node).maintenance.confirmations.is_urgent = True
@@ -470,7 +472,7 @@ def test_what_was_never_committed_is_no_reason_to_refuse() -> None:
         cluster.propose(leader, size=40_000)
         cluster.run(0.02)
     last = up(follower).log.durable_index
-    assert last == up(leader).log.last_index >= up(leader).engine.commit_index + 4
+    assert last == up(leader).log.last_index >= up(leader).raft_log.commit_index + 4
     assert (
         up(leader).handshake.why_stale(up(follower).handshake.identity()) is None
     )  # it takes down what it knows just now
@@ -500,7 +502,7 @@ def test_a_node_survives_an_old_clone_of_itself() -> None:
     clone = replace(image, incarnation=life(9, drawn=9))
     for other in others:
         assert "has forgotten what it confirmed" in str(up(other).handshake.why_stale(clone))
-        up(other).roster.update_network()  # as when the members change: sessions are judged again
+        up(other).update_network()  # as when the members change: sessions are judged again
     for _ in range(3):
         cluster.run_until(cluster.converged)
         node.kill()

@@ -158,7 +158,7 @@ class TestWrites:
             cluster.run(0.2)
             refused = sum(isinstance(outcome, NoSpace) for outcome in outcomes)
         assert "DISK_FULL" in up(leader).alarms.raised
-        for index in range(1, up(leader).engine.applied_index + 1):
+        for index in range(1, up(leader).raft_log.applied_index + 1):
             up(leader).log.read(index)
         for node in cluster.nodes.values():
             empty(node)

@@ -128,7 +128,8 @@ def test_files_that_have_not_joined_are_gone_after_a_restart() -> None:
     cluster.run_until(lambda: up(joining).maintenance.backfiller._front is not None)
     front = up(joining).maintenance.backfiller._front
     assert front is not None
-    cluster.run_until(lambda: bool(front.headers))
+    cluster.run_until(lambda: bool(front.headers), step_s=0.0002)
+    assert up(joining).log.first_index == front.joins, "the files have joined already"
     joining.kill()
     joining.start()
     log = up(joining).log
@@ -147,7 +148,8 @@ def test_files_that_retention_has_passed_are_removed(monkeypatch: pytest.MonkeyP
     cluster.run_until(lambda: up(joining).maintenance.backfiller._front is not None)
     front = up(joining).maintenance.backfiller._front
     assert front is not None
-    cluster.run_until(lambda: bool(front.headers))
+    cluster.run_until(lambda: bool(front.headers), step_s=0.0002)
+    assert up(joining).log.first_index == front.joins, "the files have joined already"
     # The others have dropped the segments that are still to come.
     monkeypatch.setattr(segment_server.SegmentServer, "on_request", lambda *_: None)
     up(joining).context.machine.log_start = front.joins  # type: ignore[misc]

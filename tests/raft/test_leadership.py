@@ -114,15 +114,15 @@ class TestPreVote:
     def test_a_request_without_need_is_ignored_while_the_leader_is_heard(self, cluster: Cluster) -> None:
         leader = settled(cluster)
         node, other = others(cluster, leader)
-        last = up(other).raft_log[-1]
+        last = up(other).raft_log
         term = up(node).engine.term
-        request = RequestVote(last_log_index=last[1], last_log_term=last[2])
+        request = RequestVote(last_log_index=last.last_index, last_log_term=last.last_term)
         message = PeerMessage(term=term + 1, request_vote=request)
-        up(node).receive(other.name, cluster.session(node.name, other.name), message, None)
+        up(node).step(other.name, cluster.session(node.name, other.name), message, None)
         assert up(node).engine.term == term
         request.transfer = True
         message = PeerMessage(term=term + 1, request_vote=request)
-        up(node).receive(other.name, cluster.session(node.name, other.name), message, None)
+        up(node).step(other.name, cluster.session(node.name, other.name), message, None)
         assert up(node).engine.term == term + 1
 
 
@@ -228,7 +228,7 @@ class TestTransfer:
         commit(cluster, leader, 2)
         outcomes = self.ask(leader, target.name, timeout_s=60.0)
         message = PeerMessage(term=up(leader).engine.term, timeout_now=TimeoutNow())
-        up(other).receive(leader.name, cluster.session(other.name, leader.name), message, None)
+        up(other).step(leader.name, cluster.session(other.name, leader.name), message, None)
         cluster.run_until(lambda: bool(outcomes), seconds=5.0)
         assert f"{other.name} was elected instead" in str(outcomes[0])
 
@@ -236,7 +236,7 @@ class TestTransfer:
         leader = settled(cluster)
         node, other = others(cluster, leader)
         term = up(leader).engine.term
-        up(node).receive(
+        up(node).step(
             other.name,
             cluster.session(node.name, other.name),
             PeerMessage(term=term, timeout_now=TimeoutNow()),
@@ -313,7 +313,7 @@ class TestReadIndex:
         outcomes = self.ask(leader, timeout_s=60.0)
         cluster.run(0.01)
         for sender, message in early:
-            up(leader).receive(sender, cluster.session(leader.name, sender), message, None)
+            up(leader).step(sender, cluster.session(leader.name, sender), message, None)
         cluster.run(0.01)
         assert outcomes == []
         cluster.intercept = None

@@ -157,7 +157,7 @@ def write(cluster: Cluster, leader: Node) -> Outcome:
 
 def is_voter(cluster: Cluster, name: str) -> bool:
     return all(
-        up(node).members.is_voter(name) and up(node).members.current.index <= up(node).engine.applied_index
+        up(node).members.is_voter(name) and up(node).members.current.index <= up(node).raft_log.applied_index
         for node in cluster.nodes.values()
         if node.replica is not None
     )
@@ -377,7 +377,7 @@ class TestRemoving:
         cluster.run_until(lambda: bool(outcomes))
         other.kill()
         assert isinstance(write(cluster, leader), Committed)
-        assert up(leader).log.durable_index >= up(leader).engine.commit_index
+        assert up(leader).log.durable_index >= up(leader).raft_log.commit_index
 
 
 class TestWipedNodes:

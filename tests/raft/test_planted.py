@@ -131,7 +131,7 @@ def test_a_piece_that_comes_twice_is_taken_once(cluster: Cluster, monkeypatch: p
     def repeat(sender: str, raw: bytes) -> None:
         message = PeerMessage.FromString(raw)
         session = cluster.session(away.name, sender)
-        up(away).receive(sender, session, message, b"0123456789")
+        up(away).step(sender, session, message, b"0123456789")
         repeated.append(message.install_snapshot.position)
 
     def twice(sender: str, receiver: str, message: PeerMessage) -> bool:

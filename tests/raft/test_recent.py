@@ -128,4 +128,4 @@ def test_what_a_peer_in_step_lacks_is_kept_and_what_one_away_lacks_is_not() -> N
     assert slow.replica is not None
     assert leader.replica is not None
     last = leader.replica.log.last_index
-    cluster.run_until(lambda: slow.replica is not None and slow.replica.engine.applied_index >= last)
+    cluster.run_until(lambda: slow.replica is not None and slow.replica.raft_log.applied_index >= last)

@@ -334,7 +334,7 @@ class TestPeers:
         before = content(node, file)
         for base, size, data in ((file.base, 10, b"0123456789"), (77, 1 << 60, b"x"), (0, 0, b"")):
             chunk = SegmentChunk(base=base, file=SEGMENT_LOG, size=size)
-            replica.receive("n2", session, PeerMessage(segment_chunk=chunk), data)
+            replica.step("n2", session, PeerMessage(segment_chunk=chunk), data)
         assert content(node, file) == before
         notice(node)
         cluster.intercept = lambda sender, receiver, message: message.HasField("fetch_segment")
@@ -344,7 +344,7 @@ class TestPeers:
         for size, data in ((1 << 40, b"x" * CHUNK_BYTES + b"y"), (3, b"abcd"), (5, b"")):
             chunk = SegmentChunk(base=file.base, file=SEGMENT_LOG, size=size)
             session = replica.peers.sessions[request.peer_id]
-            replica.receive(request.peer_id, session, PeerMessage(segment_chunk=chunk), data)
+            replica.step(request.peer_id, session, PeerMessage(segment_chunk=chunk), data)
             cluster.run(RETRY_S + 0.1)
             cluster.run_until(lambda: replica.maintenance.repairer._runner._request is not None, 2 * RETRY_S)
             request = replica.maintenance.repairer._runner._request
@@ -366,7 +366,7 @@ class TestPeers:
         active = replica.log.bases[-1]
         for base, kind, position in ((active, 0, 0), (7, 0, 0), (1, 9, 0), (1, 2, 0), (1, 0, 1 << 40)):
             fetch = FetchSegment(base=base, file=kind, position=position)  # type: ignore[arg-type]
-            replica.receive("n2", replica.peers.sessions["n2"], PeerMessage(fetch_segment=fetch), None)
+            replica.step("n2", replica.peers.sessions["n2"], PeerMessage(fetch_segment=fetch), None)
             cluster.run(0.2)
             assert sent.pop() == (
                 "n2",
@@ -462,7 +462,7 @@ class TestApplying:
         cluster.intercept = lambda sender, receiver, message: message.HasField("segment_chunk")
         node.start()
         cluster.run(3.0)
-        assert up(node).engine.applied_index < bases[-1] - 1
+        assert up(node).raft_log.applied_index < bases[-1] - 1
         assert up(node).log.fenced
         outcome = cluster.propose(cluster.await_leader())
         cluster.run_until(lambda: bool(outcome))

@@ -41,11 +41,11 @@ class TestElections:
         node, other = others(cluster, leader)
         leader.kill()
         cluster.run(0.01)  # both know
-        _, index, term = up(other).raft_log[-1]
+        index, term = up(other).raft_log.last_index, up(other).raft_log.last_term
         question = PreVote(next_term=up(other).engine.term + 1, last_log_index=index, last_log_term=term)
         up(node).engine.campaign()
         term = up(node).engine.term
-        up(node).receive(
+        up(node).step(
             other.name,
             cluster.session(node.name, other.name),
             PeerMessage(term=term, pre_vote=question),
@@ -90,7 +90,7 @@ class TestReads:
             and not outcomes.append(message.read_index_reply.index)
         )
         message = PeerMessage(term=up(leader).engine.term, read_index=ReadIndex(request=1))
-        up(leader).receive(follower.name, cluster.session(leader.name, follower.name), message, None)
+        up(leader).step(follower.name, cluster.session(leader.name, follower.name), message, None)
         assert outcomes == [0]
 
     def test_an_answer_to_a_question_of_a_life_before_is_not_taken_for_a_later_one(
@@ -136,7 +136,7 @@ class TestWeakSyncPolicies:
         for _ in range(50):
             write(cluster, leader)
         cluster.run(0.1)
-        committed = up(witness).engine.commit_index
+        committed = up(witness).raft_log.commit_index
         for node in (leader, other):
             node.kill(power_loss=True)
             node.start()

@@ -53,7 +53,7 @@ class TestOrdinaryDays:
         assert [result.index for result in results] == sorted(result.index for result in results)
         cluster.run_until(cluster.converged)
         cluster.check()
-        assert all(len(up(node).raft_log) > 5 for node in cluster.nodes.values())
+        assert all(up(node).raft_log.last_index > 4 for node in cluster.nodes.values())
 
     @pytest.mark.parametrize("count", [1, 2, 5])
     def test_clusters_of_other_sizes(self, count: int) -> None:
@@ -91,7 +91,7 @@ class TestOrdinaryDays:
         follower.kill()
         follower.start()
         assert follower.machine.base == bases[-1]
-        assert up(follower).engine.applied_index == bases[-1] - 1
+        assert up(follower).raft_log.applied_index == bases[-1] - 1
         cluster.run_until(cluster.converged)
         cluster.check()
 
@@ -150,7 +150,7 @@ class TestTruncation:
         last = follower.raft_log.last_index
         late = AppendEntries(previous_index=1, previous_term=follower.raft_log.term_at(1), commit_index=0)
         message = PeerMessage(term=follower.engine.term, append_entries=late)
-        follower.receive(leader.name, cluster.session(follower.config.node_id, leader.name), message, None)
+        follower.step(leader.name, cluster.session(follower.config.node_id, leader.name), message, None)
         assert follower.raft_log.last_index == last
 
     def test_a_deposed_leaders_tail_is_replaced_and_its_callers_are_told(self, cluster: Cluster) -> None:
@@ -176,7 +176,7 @@ class TestTruncation:
         committed(cluster, leader)
         journal = up(leader).raft_log
         with pytest.raises(AssertionError, match="committed"):
-            journal.truncate_from(up(leader).engine.commit_index, up(leader).engine.commit_index)
+            journal.truncate_from(up(leader).raft_log.commit_index)
 
     def test_the_engine_never_truncates_by_itself(self, cluster: Cluster) -> None:
         leader = cluster.await_leader()
@@ -196,7 +196,7 @@ class TestDurability:
         assert not outcome
         cluster.run_until(lambda: bool(outcome))
         durable = [up(node).log.durable_index for node in cluster.nodes.values()]
-        assert sum(index >= up(leader).engine.commit_index for index in durable) >= 2
+        assert sum(index >= up(leader).raft_log.commit_index for index in durable) >= 2
 
     @pytest.mark.parametrize("slow_leader", [True, False])
     def test_a_slow_disk_of_the_leader_or_of_both_followers_holds_the_answer(
@@ -250,7 +250,7 @@ class TestDurability:
         cluster.run(0.0001)
         reply = AppendReply(outcome=AppendReply.MATCHED, index=index)
         stale = PeerMessage(term=up(leader).engine.term - 1, append_reply=reply)
-        up(leader).receive(follower.name, cluster.session(leader.name, follower.name), stale, None)
+        up(leader).step(follower.name, cluster.session(leader.name, follower.name), stale, None)
         assert progress.match < index
         cluster.run_until(lambda: bool(outcome))
 
@@ -268,7 +268,7 @@ class TestDurability:
         before = progress.match
         reply = AppendReply(outcome=AppendReply.MATCHED, index=up(leader).raft_log.last_index)
         late = PeerMessage(term=up(leader).engine.term, append_reply=reply)
-        up(leader).receive(follower.name, older, late, None)
+        up(leader).step(follower.name, older, late, None)
         assert progress.match == before
 
     def test_a_claim_belongs_to_the_session_in_which_it_was_made(self, cluster: Cluster) -> None:
@@ -403,13 +403,13 @@ class TestCommit:
         message = AppendEntries(
             previous_index=last, previous_term=follower.raft_log.term_at(last), commit_index=last + 9
         )
-        follower.receive(
+        follower.step(
             leader.name,
             cluster.session(follower.config.node_id, leader.name),
             PeerMessage(term=term, append_entries=message),
             None,
         )
-        assert follower.engine.commit_index == last
+        assert follower.raft_log.commit_index == last
 
     def test_a_restart_begins_at_what_the_state_covers(self, cluster: Cluster) -> None:
         """Hazards 7 and 23: no persisted commit index."""
@@ -418,9 +418,9 @@ class TestCommit:
         for node in list(cluster.nodes.values()):
             node.kill()
         leader.start()
-        assert (up(leader).engine.commit_index, up(leader).engine.applied_index) == (0, 0)
+        assert (up(leader).raft_log.commit_index, up(leader).raft_log.applied_index) == (0, 0)
         cluster.run(5.0)
-        assert up(leader).engine.commit_index == 0  # alone it knows nothing
+        assert up(leader).raft_log.commit_index == 0  # alone it knows nothing
 
     def test_a_minority_acknowledges_nothing(self, cluster: Cluster) -> None:
         """Row 29; and check-quorum: it stops leading within about an election timeout."""
@@ -444,9 +444,9 @@ class TestCommit:
         tick, steps = up(victim).tick, []
 
         def measured(now: float) -> float:
-            before = up(victim).engine.applied_index
+            before = up(victim).raft_log.applied_index
             deadline = tick(now)
-            steps.append(up(victim).engine.applied_index - before)
+            steps.append(up(victim).raft_log.applied_index - before)
             return deadline
 
         monkeypatch.setattr(up(victim), "tick", measured)
@@ -469,7 +469,7 @@ class TestElections:
         cluster.run_until(lambda: cluster.connection(candidate.name, voter) is not None)
         term = up(candidate).engine.term
         for _ in range(3):
-            up(candidate).receive(
+            up(candidate).step(
                 voter, cluster.session(candidate.name, voter), PeerMessage(term=term, vote=Vote()), None
             )
         assert up(candidate).engine.role is Role.CANDIDATE
@@ -503,7 +503,7 @@ class TestElections:
             term=up(node).engine.term + 1,
             request_vote=RequestVote(last_log_index=0, last_log_term=0, transfer=True),
         )
-        up(node).receive(other.name, cluster.session(node.name, other.name), request, None)
+        up(node).step(other.name, cluster.session(node.name, other.name), request, None)
         assert up(node).engine._SyncObj__votedForNodeId is None
 
 

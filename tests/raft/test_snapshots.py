@@ -358,7 +358,7 @@ def test_what_a_follower_holds_it_keeps(cluster: Cluster) -> None:
     sends(cluster, lambda s, r, message, piece: replies.append(message) or piece)
     session = cluster.session(away.name, leader.name)
     for raw in late:  # stale ones arrive late, by the same session
-        up(away).receive(leader.name, session, PeerMessage.FromString(raw), None)
+        up(away).step(leader.name, session, PeerMessage.FromString(raw), None)
     cluster.run(0.5)
     answered = [each.snapshot_reply for each in replies if each.HasField("snapshot_reply")]
     assert len(answered) >= len(late)
@@ -387,7 +387,7 @@ def test_a_state_of_entries_that_are_held_but_not_known_as_committed_replaces_no
     header, state = log.header_of(log.bases[-1]), log.open_state(log.bases[-1])
     replica = up(follower)
     last = replica.raft_log.last_index
-    assert replica.engine.commit_index < header.base - 1 <= last
+    assert replica.raft_log.commit_index < header.base - 1 <= last
     message = InstallSnapshot(
         base=header.base,
         previous_term=header.previous_term,
@@ -399,7 +399,7 @@ def test_a_state_of_entries_that_are_held_but_not_known_as_committed_replaces_no
     )
     told = PeerMessage(term=replica.engine.term, install_snapshot=message)
     session = cluster.session(follower.name, leader.name)
-    replica.receive(leader.name, session, told, state.read(0, state.size))
+    replica.step(leader.name, session, told, state.read(0, state.size))
     cluster.run(0.2)
     assert not replica.snapshots.installs
     assert (replica.log.first_index, replica.raft_log.last_index) == (1, last)
@@ -416,7 +416,7 @@ def test_an_isolated_leader_with_a_tail_of_its_own_gives_it_up_for_the_state(clu
     old = cluster.await_leader()
     write(cluster, 5)
     cluster.run_until(cluster.converged)
-    committed_there = up(old).engine.commit_index
+    committed_there = up(old).raft_log.commit_index
     cluster.isolate(old.name)
     tail = [cluster.propose(old, 300_000, timeout_s=1000.0) for _ in range(50)]
     cluster.run(1.0)
@@ -430,7 +430,7 @@ def test_an_isolated_leader_with_a_tail_of_its_own_gives_it_up_for_the_state(clu
     for node in others:
         drop(node)
     assert committed_there + 1 < up(others[0]).log.first_index < up(old).raft_log.last_index
-    assert up(old).engine.commit_index == committed_there
+    assert up(old).raft_log.commit_index == committed_there
     cluster.heal()
     cluster.run_until(cluster.converged)
     cluster.run(5.0)
@@ -495,7 +495,7 @@ def test_nonsense_ends_the_connection(cluster: Cluster, wrong: str) -> None:
         message.previous_base = 1000
     told = PeerMessage(term=up(leader).engine.term, install_snapshot=message)
     with pytest.raises(BadFrame):
-        up(away).receive(leader.name, session, told, piece)
+        up(away).step(leader.name, session, told, piece)
 
 
 def test_a_new_node_begins_with_the_state_and_becomes_a_voter(cluster: Cluster) -> None:

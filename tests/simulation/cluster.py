@@ -178,7 +178,7 @@ class Cluster:
     def converged(self) -> bool:
         """Does every running member hold and apply the same log to its end, all of it durable?"""
         replicas = [node.replica for node in self.members() if node.replica is not None]
-        ends = {(r.engine.applied_index, r.raft_log.last_index, r.log.durable_index) for r in replicas}
+        ends = {(r.raft_log.applied_index, r.raft_log.last_index, r.log.durable_index) for r in replicas}
         return len(ends) == 1 and len(set(next(iter(ends)))) == 1
 
     # Breaking

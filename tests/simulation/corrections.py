@@ -25,14 +25,12 @@ from quorumlog.node.machine import commands
 from quorumlog.node.machine.group import offsets, ownership, settles
 from quorumlog.node.machine.producer import producers, transactions
 from quorumlog.node.raft_group import freshness as consistency
-from quorumlog.raft import durability, follower, membership, peers, snapshot
+from quorumlog.raft import durability, membership, peers, snapshot
 from quorumlog.raft import hard_state as hardstate
-from quorumlog.raft import log as journal
 from quorumlog.raft import read_index as reads
-from quorumlog.raft.log import Accepted, LogView, Rejected, check_append
+from quorumlog.raft.log import Accepted, RaftLog
 from quorumlog.raft.maintenance import archive_keeper, archive_replicator, confirmations
 from quorumlog.storage import recovery, stamp
-from quorumlog.storage.frame import Frame
 
 Patch = tuple[object, str, object]  # owner, name, replacement
 
@@ -67,29 +65,19 @@ def without(correction: Correction) -> Generator[None]:
 
 
 def _truncating_admission() -> Sequence[Patch]:
-    """As shipped: everything after the previous entry goes, matching or not."""
+    """As in pysyncobj: everything after the previous entry is deleted, whether it matches or not."""
+    real = RaftLog.check_append
 
-    def admit_as_shipped(
-        log: LogView,
-        commit_index: int,
-        previous_index: int,
-        previous_term: int,
-        leader_commit: int,
-        frames: Sequence[Frame],
-    ) -> Accepted | Rejected:
+    def check_append(log, previous_index, previous_term, frames):
         if previous_index > log.last_index or log.term_at(previous_index) != previous_term:
-            return check_append(log, commit_index, previous_index, previous_term, leader_commit, frames)
+            return real(log, previous_index, previous_term, frames)
         conflict = previous_index + 1 if log.last_index > previous_index else None
-        commit = min(leader_commit, previous_index + len(frames))
-        return Accepted(previous_index, previous_term, frames, conflict, commit)
+        return Accepted(frames, conflict, previous_index + len(frames))
 
-    return [
-        (follower, "check_append", admit_as_shipped),
-        (journal.RaftLog, "truncate_from", _truncate_anything),
-    ]
+    return [(RaftLog, "check_append", check_append), (RaftLog, "truncate_from", _truncate_anything)]
 
 
-def _truncate_anything(self: Any, index: int, commit_index: int) -> None:
+def _truncate_anything(self: Any, index: int) -> None:
     """RaftLog.truncate_from without its assertion: the history is to notice, not the journal."""
     self.members.truncated_from(index)
     self.log.truncate_from(index)
@@ -98,16 +86,8 @@ def _truncate_anything(self: Any, index: int, commit_index: int) -> None:
 
 
 def _unclamped_commit() -> Sequence[Patch]:
-    """As shipped: a follower commits to the end of its own log, whether the message covered it or not."""
-
-    def admit_as_shipped(log: LogView, commit_index: int, *rest: Any) -> Accepted | Rejected:
-        verdict = check_append(log, commit_index, *rest)
-        if isinstance(verdict, Rejected):
-            return verdict
-        end = verdict.verified_index if verdict.truncate_from else max(verdict.verified_index, log.last_index)
-        return replace(verdict, commit_index=min(rest[2], end))
-
-    return [(follower, "check_append", admit_as_shipped)]
+    """As in pysyncobj: a follower commits to the end of its log, whether the message covered it or not."""
+    return [(RaftLog, "follow_commit", lambda log, commit, _: log.commit_to(min(commit, log.last_index)))]
 
 
 # Durability ---------------------------------------------------------------------------------------

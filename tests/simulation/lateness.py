@@ -88,7 +88,7 @@ def _consensus(replica: Replica, now: float) -> Iterator[str]:
         if waits and progress.state is State.REPLICATE and replica.context.host.network.has_capacity(peer_id):
             yield "push"
     if replica.applier.is_behind and not replica.applier.waits_for_repair:
-        yield f"apply after {engine.applied_index}"
+        yield f"apply after {replica.raft_log.applied_index}"
     attempt = replica.transfer._attempt
     if attempt is not None and attempt.deadline < now:
         yield "transfer"

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import PeerMessage
-from quorumlog.raft.base.short import expand
+from quorumlog.raft.base.messages import expand
 from quorumlog.raft.network.wire import PREFIX, SHORT, SHORT_SIZE
 from tests.simulation.events import get_running
 from tests.simulation.loop import SimulatedLoop

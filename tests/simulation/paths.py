@@ -1,50 +1,39 @@
-"""Counts how often the functions of raft/steady.py take an event, and how often the paths cross."""
+"""Counts how often the replicas of a run take the fast path, so that runs are known to exercise it."""
 
 from __future__ import annotations
 
 from collections import Counter
 
-from quorumlog.raft.steady import Steady
+from quorumlog.raft.replica import Replica
 
 
-class CountedSteady(Steady):
-    """`counts`: `NAME` for events that were taken, `NAME-declined` for those left to the general path.
+class CountedReplica(Replica):
+    """`counts`: `propose` and `commit` for entries on the fast path, `short` for short messages.
 
-    `crossed` counts entries that were proposed here and committed by the general path, and entries that were
-    appended here and acknowledged there.
+    `crossed` counts entries that were proposed on the fast path and committed by a tick.
     """
 
     counts: Counter[str] = Counter()
-    _uncommitted = _unacknowledged = 0
-
-    def _count(self, name, is_taken):
-        self.counts[name if is_taken else f"{name}-declined"] += 1
-        return is_taken
+    _uncommitted = 0
 
     def propose(self, *arguments):
-        is_taken = super().propose(*arguments)
-        if is_taken:
+        before = self.raft_log.last_index
+        super().propose(*arguments)
+        if self.raft_log.last_index > before:
+            self.counts["propose"] += 1
             self.counts["crossed"] += bool(self._uncommitted)
-            self._uncommitted = self._proposed
-        return self._count("propose", is_taken)
+            self._uncommitted = self.raft_log.last_index
+        else:
+            self.counts["queued"] += 1
 
-    def commit(self, *arguments):
-        before = self._engine.commit_index
-        is_taken = super().commit(*arguments)
-        if before < self._uncommitted <= self._engine.commit_index:
+    def step_short(self, *arguments):
+        self.counts["short"] += 1
+        return super().step_short(*arguments)
+
+    def _commit_now(self):
+        before = self.raft_log.commit_index
+        is_taken = super()._commit_now()
+        if before < self._uncommitted <= self.raft_log.commit_index:
+            self.counts["commit"] += 1
             self._uncommitted = 0
-        return self._count("commit", is_taken)
-
-    def append(self, *arguments):
-        before = self._raft_log.last_index
-        is_taken = super().append(*arguments)
-        if self._raft_log.last_index > before:
-            self._unacknowledged = self._raft_log.last_index
-        return self._count("append", is_taken)
-
-    def acknowledge(self):
-        is_taken = super().acknowledge()
-        if 0 < self._unacknowledged <= self._log.durable_index:
-            self.counts["crossed"] += not is_taken
-            self._unacknowledged = 0
-        return self._count("acknowledge", is_taken)
+        return is_taken

@@ -31,7 +31,6 @@ from quorumlog.proto.invariants import enforce
 from quorumlog.raft import consensus as consensus_module
 from quorumlog.raft import engine as engine_module
 from quorumlog.raft import event_loop
-from quorumlog.raft import replica as replica_module
 from quorumlog.raft.network import transport as transport_module
 from quorumlog.storage import keyring
 from quorumlog.storage.archive.condense import condense_all
@@ -42,7 +41,7 @@ from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.simulation.events import Running, get_running
 from tests.simulation.loop import SimulatedLoop
 from tests.simulation.network import Acceptor, NodeLoop
-from tests.simulation.paths import CountedSteady
+from tests.simulation.paths import CountedReplica
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
@@ -204,7 +203,7 @@ def install() -> None:
     randomness = Randomness()
     consensus_module.time = event_loop.time = clocks  # type: ignore[assignment]
     consensus_module.ThreadWorker = _worker  # type: ignore[assignment, misc]
-    replica_module.Steady = CountedSteady
+    consensus_module.Replica = CountedReplica
     transport_module.Acceptor = _acceptor  # type: ignore[assignment, misc]
     condensing.condense = _condense  # type: ignore[assignment]
     keyring.urandom = lambda size: randomness.randbytes(size)  # type: ignore[attr-defined]

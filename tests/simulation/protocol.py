@@ -140,14 +140,16 @@ class Protocol:
         replica = leader.consensus.replica
         self._voters_min = min(self._voters_min, len(replica.members.current.voters))
         indexes = [each.index for each in replica.members._configurations]
-        pending = [index for index in indexes if index > replica.engine.commit_index]
+        pending = [index for index in indexes if index > replica.raft_log.commit_index]
         if len(pending) > 1 and pending[-1] > replica.engine.no_op_index:
             return f"the changes of members in entries {pending} are in flight together"
         return None
 
     def _judge_confirmations(self, leader: Node, message: PeerMessage) -> str | None:
         committed = max(
-            self._commit_index, self._cluster.history.last_index, leader.consensus.replica.engine.commit_index
+            self._commit_index,
+            self._cluster.history.last_index,
+            leader.consensus.replica.raft_log.commit_index,
         )
         for each in message.confirmations.confirmed:
             if (index := max(each.index, each.weak_index)) > committed:

@@ -16,7 +16,7 @@ from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, Quorumlo
 from quorumlog.node.cleaner import cleaner, compaction_steps, planner
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.raft import snapshot, steady
+from quorumlog.raft import proposals, snapshot
 from quorumlog.raft.config import DAY_S
 from quorumlog.storage.log import LogOptions
 from tests.simulation.bit_rot import BitRot, has_bit_rot
@@ -28,7 +28,7 @@ from tests.simulation.keys import KeyRotator, is_encrypted
 from tests.simulation.mixed_builds import MixedBuilds
 from tests.simulation.nemesis import MIXES, Nemesis
 from tests.simulation.observed_log import ObservedLog
-from tests.simulation.paths import CountedSteady
+from tests.simulation.paths import CountedReplica
 from tests.simulation.protocol import Protocol
 from tests.simulation.queues import DEAD, QueueWorkers
 from tests.simulation.transactions import Relay, Teller
@@ -40,7 +40,7 @@ LEAST_BYTES: Final = planner.COMPACT_BYTES
 STEP_SIZES: Final = compaction_steps.GROUP_BYTES, planner.STEP_S
 FRONT_BYTES: Final = planner.FREED_BYTES
 CHUNK_BYTES: Final = snapshot.CHUNK_BYTES
-CALM_COUNT: Final = steady.CALM_COUNT
+CALM_COUNT: Final = proposals.CALM_COUNT
 # Once everything heals: until a node leads and a write is acknowledged; until all nodes are level.
 SERVES_WITHIN_S: Final = 10.0
 LEVEL_WITHIN_S: Final = 60.0
@@ -79,7 +79,7 @@ class Run:
         traced: bool = False,
     ) -> None:
         self.outcome = Outcome(seed, nodes)
-        CountedSteady.counts = self.outcome.paths
+        CountedReplica.counts = self.outcome.paths
         self.cluster = Cluster(nodes, seed, traced=traced)
         self.cluster.log_class = ObservedLog
         Protocol(self.cluster)
@@ -114,7 +114,7 @@ class Run:
             cluster.retention = RetentionLimits(size, draw.choice((None, 3.0, 20.0)))
         if self.mix in ("members", "wiped", "everything") and cluster.seed % 2:  # new nodes get files
             cluster.retention = replace(cluster.retention, replay_bytes=10_000)
-        steady.CALM_COUNT = CALM_COUNT if cluster.seed % 3 == 0 else 0  # the runs are seldom calm for long
+        proposals.CALM_COUNT = CALM_COUNT if cluster.seed % 3 == 0 else 0  # the runs are seldom calm for long
         cleaner.PAUSE_S = 0.5 if self.mix in ("clean", "compact") else CLEANER_PAUSE_S
         planner.FREED_BYTES = 1 if self.mix in ("clean", "compact") else FRONT_BYTES
         undo_s = draw.choice((0.0, 3.0)) if self.mix == "compact" else 0.0
@@ -153,7 +153,7 @@ class Run:
         except Violation as violation:
             self.outcome.violation = str(violation)
         finally:
-            snapshot.CHUNK_BYTES, steady.CALM_COUNT = CHUNK_BYTES, CALM_COUNT
+            snapshot.CHUNK_BYTES, proposals.CALM_COUNT = CHUNK_BYTES, CALM_COUNT
         self._sum_up(time.process_time() - began)
         return self.outcome
 

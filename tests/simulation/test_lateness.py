@@ -11,7 +11,6 @@ import pytest
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.replica import Replica
 from quorumlog.raft.schedule import Part
-from quorumlog.raft.steady import Steady
 from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log import LogOptions
 from tests.raft.test_repair import is_whole, notice, spoil, up
@@ -174,7 +173,7 @@ def an_isolated_leader(cluster: Cluster, leader: Node) -> None:
 
 @pytest.mark.integration
 def test_a_flush_that_is_left_out_is_noticed(monkeypatch):
-    monkeypatch.setattr(Steady, "flush", lambda self: None)
+    monkeypatch.setattr(Replica, "flush", lambda self: None)
     with pytest.raises(Violation, match="misses a deadline"):
         live(Forgetful(None))
 

@@ -1,4 +1,4 @@
-"""Admission: which part of a leader's message reaches the engine, and the replies to the rest."""
+"""The consistency check of AppendEntries, and the commit index that a follower adopts."""
 
 from __future__ import annotations
 
@@ -8,22 +8,19 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorumlog.raft.log import Accepted, Rejected, check_append
+from quorumlog.raft.log import Accepted, RaftLog, Rejected
 from quorumlog.storage import format as layout
 from quorumlog.storage.frame import Frame
 
 
-class TermsOnly:
+class TermsOnly(RaftLog):
     """A log that knows only its terms; `first` is the index of the first kept entry."""
 
     def __init__(self, terms: Sequence[int], first: int = 1, stub_term: int = 0) -> None:
         self.first = first
         self.stub_term = stub_term
         self.terms = list(terms)
-
-    @property
-    def last_index(self) -> int:
-        return self.first + len(self.terms) - 1
+        self.last_index = first + len(terms) - 1
 
     def term_at(self, index: int) -> int | None:
         if index == self.first - 1:
@@ -32,10 +29,9 @@ class TermsOnly:
             return self.terms[index - self.first]
         return None
 
-    def first_index_of_term_at(self, index: int) -> int:
-        while index > self.first and self.term_at(index - 1) == self.term_at(index):
-            index -= 1
-        return index
+    @property
+    def first_index(self):
+        return self.first
 
 
 def frames(first: int, *terms: int) -> list[Frame]:
@@ -45,15 +41,24 @@ def frames(first: int, *terms: int) -> list[Frame]:
     ]
 
 
-def shape(verdict: Accepted | Rejected) -> tuple[object, ...]:
-    if isinstance(verdict, Rejected):
-        return ("refused", verdict.hint)
-    return (
-        verdict.previous_index,
-        [frame.index for frame in verdict.frames],
-        verdict.truncate_from,
-        verdict.commit_index,
-    )
+def check_append(log, commit_index, previous_index, previous_term, leader_commit, sent):
+    """Return the log, after it has taken the message as a follower's does, and the result of the check."""
+    log.commit_index = commit_index
+    checked = log.check_append(previous_index, previous_term, sent)
+    if isinstance(checked, Accepted):
+        if checked.frames:
+            log.last_index = checked.frames[-1].index
+        log.follow_commit(leader_commit, checked.verified_index)
+    return log, checked
+
+
+def shape(result):
+    """Return the last entry that was here already, the new ones, the conflict and the commit index."""
+    log, checked = result
+    if isinstance(checked, Rejected):
+        return ("refused", checked.hint)
+    new = [frame.index for frame in checked.frames]
+    return checked.verified_index - len(new), new, checked.truncate_from, log.commit_index
 
 
 def test_a_heartbeat_in_the_middle_truncates_nothing() -> None:
@@ -68,7 +73,7 @@ def test_entries_that_are_here_already_are_skipped() -> None:
 
 
 def test_a_real_conflict_is_truncated_from_its_first_entry() -> None:
-    assert shape(check_append(TermsOnly([1, 1, 1, 1]), 2, 1, 1, 0, frames(2, 1, 2))) == (2, [3], 3, 0)
+    assert shape(check_append(TermsOnly([1, 1, 1, 1]), 2, 1, 1, 0, frames(2, 1, 2))) == (2, [3], 3, 2)
 
 
 def test_a_conflict_with_committed_entries_is_a_bug() -> None:
@@ -115,7 +120,7 @@ logs = st.lists(st.integers(0, 2), max_size=8).map(
 @pytest.mark.integration
 @settings(max_examples=300)
 @given(logs, logs, st.data())
-def test_admission_is_what_raft_says(own: list[int], leaders: list[int], data: st.DataObject) -> None:
+def test_the_check_follows_the_raft_paper(own: list[int], leaders: list[int], data: st.DataObject) -> None:
     """Against the definition: match the previous entry, delete from the first conflict only, append."""
     common = 0
     while common < min(len(own), len(leaders)) and own[common] == leaders[common]:
@@ -129,7 +134,7 @@ def test_admission_is_what_raft_says(own: list[int], leaders: list[int], data: s
     log = TermsOnly(own)
     previous_term = leaders[previous - 1] if previous else 0
     sent = frames(previous + 1, *leaders[previous : previous + count])
-    verdict = check_append(log, commit, previous, previous_term, len(leaders), sent)
+    _, verdict = check_append(log, commit, previous, previous_term, len(leaders), sent)
     matches = previous <= commit or (
         previous <= len(own) and (previous == 0 or own[previous - 1] == previous_term)
     )
@@ -144,4 +149,4 @@ def test_admission_is_what_raft_says(own: list[int], leaders: list[int], data: s
     after = after + [frame.term for frame in verdict.frames]
     assert after[: verdict.verified_index] == leaders[: verdict.verified_index]
     assert verdict.verified_index >= previous + count
-    assert verdict.commit_index <= max(verdict.verified_index, commit)
+    assert log.commit_index <= max(verdict.verified_index, commit)

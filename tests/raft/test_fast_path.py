@@ -1,4 +1,4 @@
-"""The common case of one small command, and where it hands over to the general path."""
+"""The fast path for one small command, and where ticks take over."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ from dataclasses import replace
 import pytest
 
 from quorumlog.proto.peer_pb2 import PeerMessage
+from quorumlog.raft.base.messages import SMALL_BYTES
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.base.short import SMALL_BYTES
 from quorumlog.raft.durability import Durability
-from quorumlog.raft.steady import CALM_COUNT
+from quorumlog.raft.proposals import CALM_COUNT
+from quorumlog.storage.frame import BadFrame
 from tests.raft.test_membership import settled, up
 from tests.simulation.history import Violation
-from tests.simulation.paths import CountedSteady
+from tests.simulation.paths import CountedReplica
 from tests.simulation.script import Cluster
 
 
@@ -26,7 +27,7 @@ def calm(count=3):
     write(cluster, leader)
     cluster.run_until(cluster.converged)
     cluster.run(0.6)
-    CountedSteady.counts = Counter()
+    CountedReplica.counts = Counter()
     return cluster, leader, [node for node in cluster.nodes.values() if node is not leader]
 
 
@@ -38,14 +39,14 @@ def write(cluster, leader, size=100):
 
 
 @pytest.mark.parametrize("count", [1, 3, 5])
-def test_a_lone_command_takes_the_four_functions(count):
+def test_a_lone_command_needs_no_tick(count):
     cluster, leader, followers = calm(count)
     for _ in range(5):
         write(cluster, leader)
         cluster.run(0.008)
-    counts = CountedSteady.counts
-    assert (counts["propose"], counts["crossed"]) == (5, 0)
-    assert counts["acknowledge"] == 5 * len(followers)
+    counts = CountedReplica.counts
+    assert (counts["propose"], counts["commit"], counts["crossed"]) == (5, 5, 0)
+    assert counts["short"] >= 2 * 5 * len(followers)
     cluster.run(0.05)
     assert cluster.converged()
     cluster.check()
@@ -62,7 +63,7 @@ def test_concurrent_commands_keep_their_order_and_share_entries():
     assert [each.index for (each,) in burst] == [first + 2] * 4
     for _ in range(CALM_COUNT + 1):
         write(cluster, leader)
-    assert CountedSteady.counts["propose"] == 2
+    assert CountedReplica.counts["propose"] == 2
 
 
 def test_a_small_command_does_not_overtake_a_large_one():
@@ -80,7 +81,7 @@ def test_nothing_is_committed_before_the_leader_and_a_follower_have_synced(slow)
     outcomes = cluster.propose(leader)
     cluster.run(0.045)
     assert not outcomes
-    assert up(leader).engine.commit_index < up(leader).log.last_index
+    assert up(leader).raft_log.commit_index < up(leader).log.last_index
     cluster.run(0.02)
     assert isinstance(outcomes[0], Committed)
 
@@ -131,11 +132,11 @@ def test_a_follower_applies_in_batches_until_a_read_begins():
     cluster, leader, followers = calm()
     write(cluster, leader)
     committed = write(cluster, leader).index - 1
-    follower = max(followers, key=lambda node: up(node).engine.commit_index)
-    assert up(follower).engine.applied_index < up(follower).engine.commit_index == committed
+    follower = max(followers, key=lambda node: up(node).raft_log.commit_index)
+    assert up(follower).raft_log.applied_index < up(follower).raft_log.commit_index == committed
     follower.loop.call_soon(follower.consensus.catch_up)
     cluster.run(0.00001)
-    assert up(follower).engine.applied_index == committed
+    assert up(follower).raft_log.applied_index == committed
 
 
 def test_a_cluster_with_a_node_that_takes_no_short_messages_commits_lone_commands():
@@ -176,3 +177,13 @@ def test_listeners_hear_of_a_plain_append_at_once_only_if_readers_wait(is_awaite
     assert heard == [outcomes[0].index] * is_awaited
     cluster.run(0.012)
     assert heard == [outcomes[0].index]
+
+
+def test_a_leader_steps_down_before_it_reads_a_newer_leaders_corrupt_message():
+    cluster, leader, (other, _) = calm()
+    replica = up(leader)
+    message = PeerMessage(term=replica.engine.term + 1, append_entries={"count": 1})
+    with pytest.raises(BadFrame):
+        replica.step(other.name, cluster.session(leader.name, other.name), message, b"no frame")
+    assert replica.leadership.leader_id == other.name
+    assert not replica.leader.progress, "it would send entries in the other leader's term"

@@ -1,0 +1,75 @@
+"""AppendEntries and its reply, in two encodings that decode to the same fields.
+
+A short message replaces protobuf for a small append in a stable term, and for its acknowledgement. Peers of
+release 0.1 get the equivalent protobuf message. These are plain tuples, because each write makes several.
+"""
+
+from __future__ import annotations
+
+from typing import Final, TypeAlias
+
+from quorumlog.proto.entry_pb2 import SYNC_ALWAYS
+from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, PeerMessage
+
+# is_append, has_waiters, term, index, commit_index, clock_ms
+Short: TypeAlias = tuple[bool, bool, int, int, int, int]
+# previous_index, previous_term, count, commit_index, round, sync_policy
+Append: TypeAlias = tuple[int, int, int, int, int, int]
+# outcome, index, entry_term, round, voter, lacks_files, has_waiters, clock_ms, synced_index
+Reply: TypeAlias = tuple[int, int, int, int, bool, bool, bool, int, int]
+
+SMALL_BYTES: Final = 32 << 10  # for a larger entry, the data costs more than a protobuf message and a tick
+
+_MATCHED: Final = AppendReply.MATCHED
+
+
+def short_append(term: int, previous_index: int, commit_index: int) -> Short:
+    """Return AppendEntries with at most one entry, after an entry of the same term, under `always`."""
+    return True, False, term, previous_index, commit_index, 0
+
+
+def short_ack(term: int, match_index: int, has_waiters: bool, clock_ms: int) -> Short:
+    """Return a voter's acknowledgement of its last durable entry, which is of the current term."""
+    return False, has_waiters, term, match_index, 0, clock_ms
+
+
+def append_of_short(short: Short, has_entry: bool) -> Append:
+    _, _, term, previous_index, commit_index, _ = short
+    return previous_index, term, int(has_entry), commit_index, 0, SYNC_ALWAYS
+
+
+def reply_of_short(short: Short) -> Reply:
+    _, has_waiters, term, index, _, clock_ms = short
+    return _MATCHED, index, term, 0, True, False, has_waiters, clock_ms, index
+
+
+def append_of(m: AppendEntries) -> Append:
+    return m.previous_index, m.previous_term, m.count, m.commit_index, m.round, m.sync_policy
+
+
+def reply_of(m: AppendReply) -> Reply:
+    return (
+        m.outcome, m.index, m.entry_term, m.round, m.voter, m.lacks_files, m.awaited, m.clock_ms,
+        m.synced_index,
+    )  # fmt: skip
+
+
+def expand(short: Short, has_entry: bool) -> PeerMessage:
+    """Return the protobuf equivalent of a short message."""
+    is_append, _, term, *_ = short
+    if is_append:
+        names = ["previous_index", "previous_term", "count", "commit_index", "round", "sync_policy"]
+        fields = dict(zip(names, append_of_short(short, has_entry), strict=True))
+        return PeerMessage(term=term, append_entries=fields)
+    names = [
+        "outcome",
+        "index",
+        "entry_term",
+        "round",
+        "voter",
+        "lacks_files",
+        "awaited",
+        "clock_ms",
+        "synced_index",
+    ]
+    return PeerMessage(term=term, append_reply=dict(zip(names, reply_of_short(short), strict=True)))
