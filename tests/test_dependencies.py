@@ -138,7 +138,7 @@ def test_errors_know_the_modules_of_each_extra() -> None:
 
 def test_a_failed_import_is_explained_if_an_extra_brings_the_module() -> None:
     explained = missing_extra(ModuleNotFoundError("...", name="rich.console"))
-    assert str(explained) == 'this needs rich, not installed here: pip install "quorumlog[cli]"'
+    assert str(explained) == 'this requires rich (not installed): pip install "quorumlog[cli]"'
     assert missing_extra(ModuleNotFoundError("...", name="quorumlog.rich")) is None
     assert missing_extra(ImportError("...")) is None
     require("cli", "a test")

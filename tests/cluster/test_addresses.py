@@ -80,4 +80,4 @@ def test_status_through_a_removed_node_does_not_say_that_writes_fail(cluster: No
     for command in (("cluster", "status"), ("doctor",)):
         result = run(cluster, *command)
         assert "writes fail" not in result.stdout + result.stderr
-        assert "name a member in --servers" in result.stdout + result.stderr
+        assert "add a cluster member to --servers" in result.stdout + result.stderr

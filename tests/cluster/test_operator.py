@@ -97,7 +97,7 @@ def test_a_failover_is_watched_and_diagnosed(cluster: NodeCluster) -> None:
     eventually(has_no_leader, "the status fails", units=40)
     diagnosis = run(cluster, "doctor")
     assert diagnosis.returncode == 1
-    assert "1 of 3 voters vote: no majority" in diagnosis.stdout
+    assert "1 of 3 voters up; quorum is lost" in diagnosis.stdout
 
 
 def test_a_benchmark_of_real_nodes(cluster: NodeCluster) -> None:

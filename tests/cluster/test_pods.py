@@ -53,12 +53,12 @@ def run_section(heading: str, shell: Shell) -> None:
 
 
 def test_the_first_pod_waits_for_the_names_of_the_others(pods: Pods, shell: Shell) -> None:
-    missing = "1 of 3 members have an address; waiting for quorumlog-1.quorumlog-headless"
+    missing = "resolved the addresses of 1 of 3 members; waiting for quorumlog-1.quorumlog-headless"
     eventually(lambda: missing in pods.log("quorumlog-0"), "the log names those that are missing", 60)
     assert pods.passes("livenessProbe", "quorumlog-0")
     assert not pods.passes("readinessProbe", "quorumlog-0")
     run_section("Start", shell)
-    assert "3 of 3 nodes answer" in pods.run("quorumlog-0", "quorumlog", "cluster", "status")
+    assert "3 of 3 nodes reachable" in pods.run("quorumlog-0", "quorumlog", "cluster", "status")
     assert pods.names == FIRST
 
 

@@ -79,7 +79,7 @@ def test_a_leader_that_is_stopped_hands_over_first(cluster: NodeCluster) -> None
             led = cluster.wait_for_leader() == node.node_id
             term = max(leaders_by_term(cluster))
             node.stop()
-            assert ("leads now" in node.log_tail()) is led
+            assert ("transferred leadership to" in node.log_tail()) is led
             assert max(leaders_by_term(cluster)) == term + led
             cluster.start(node.node_id)
             load.wait_for_more()

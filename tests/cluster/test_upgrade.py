@@ -98,7 +98,7 @@ def test_rolling_upgrade_and_rollback_under_load(start_cluster: StartCluster, ol
         load.wait_for_more(200)
         roll(new, "n1", "n2")
         eventually(lambda: upgrade(client) == old.level, "the level stays")
-        eventually(lambda: "n3 would stop there" in str(upgrade(client, new.level)), "n3 is named")
+        eventually(lambda: "is not supported by n3" in str(upgrade(client, new.level)), "n3 is named")
         roll(new, "n3")
         roll(old, "n3", "n2", "n1")  # even after all nodes have run the new version
         roll(new, "n1", "n2", "n3")

@@ -129,7 +129,7 @@ async def test_a_clients_certificate_opens_no_session(
     client = authority.client("billing", ["admin"])
     files = TlsConfig(Path(client.cert), Path(client.key), authority.file)
     pair.configs[0] = replace(pair.configs[0], tls=AnyTls(files))
-    await refused(pair, caplog, "the certificate is not of a node")
+    await refused(pair, caplog, "not a node certificate")
 
 
 async def test_a_node_of_another_cluster_is_refused_by_its_certificate(
@@ -139,7 +139,7 @@ async def test_a_node_of_another_cluster_is_refused_by_its_certificate(
     tls = authority.certificates("n2")
     tls._cluster = "another"
     pair.configs[1] = replace(pair.configs[1], tls=tls)
-    await refused(pair, caplog, "the certificate is of cluster")
+    await refused(pair, caplog, "the certificate belongs to cluster")
 
 
 async def test_a_hello_under_another_name_ends_the_connection(pair: Pair, authority: TestAuthority) -> None:

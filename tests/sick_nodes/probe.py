@@ -9,10 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any
-from unittest.mock import patch
 
 from quorumlog.client import AsyncClient, Client
-from quorumlog.client.grpc.link import GrpcLink
 from tests.sick_nodes.feed import Feed
 from tests.support.waiting import UNIT_S
 
@@ -55,12 +53,11 @@ class Probe:
         self._steady_steps = 0
 
     def client(self) -> Any:
-        """Open a client with default settings. It has no option for the wire, so its link is replaced."""
+        """Open a client with default settings."""
         if self._variant.api == "cli":
             return nullcontext()
-        is_grpc = self._variant.wire == "grpc"
-        with patch("quorumlog.client.aio.WireLink", GrpcLink) if is_grpc else nullcontext():
-            return self.opened((Client if self._variant.api == "sync" else AsyncClient)(self.servers))
+        connect = Client if self._variant.api == "sync" else AsyncClient
+        return self.opened(connect(self.servers, fast_wire=self._variant.wire != "grpc"))
 
     async def call(self, method: Callable[..., Any], *arguments: object) -> Any:
         if self._variant.api == "async":

@@ -298,7 +298,7 @@ class Channel:
                 async with asyncio.timeout(timeout):
                     answer, _ = await open_call.arrived.get()
             except TimeoutError:
-                raise rpc_error(open_call, errors.OutcomeUnknown("no answer in time")) from None
+                raise rpc_error(open_call, errors.OutcomeUnknown("request timed out")) from None
             finally:
                 open_call.cancel()
             if isinstance(answer, QuorumlogError):
@@ -408,7 +408,7 @@ class Calls:
             async with asyncio.timeout(timeout_s):
                 answer, leader = await call.arrived.get()
         except TimeoutError:
-            cause = "no answer in time"
+            cause = "request timed out"
             raise errors.OutcomeUnknown(cause, attempts=[Attempt(address, cause)]) from None
         finally:
             call.cancel()

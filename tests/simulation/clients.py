@@ -174,7 +174,7 @@ class Producer(Client):
             self.core.expire(self.now)
             if self._call is not None and self._overdue_s() <= self.now:
                 assert self._target is not None
-                cause = "no answer in time"
+                cause = "request timed out"
                 self._drop(errors.OutcomeUnknown(cause, attempts=[Attempt(self._target.address, cause)]))
             try:
                 await self._write_all()

@@ -99,7 +99,7 @@ class Operator(Client):
             method, raw = "RemoveMember", remove.SerializeToString()
         done = False
         while not done:
-            done = await self._ask(method, raw, "is no member" if not wanted else None)
+            done = await self._ask(method, raw, "is not a member" if not wanted else None)
             await asyncio.sleep(AGAIN_S)
 
     async def _ask(self, method: str, raw: bytes, enough: str | None = None) -> bool:

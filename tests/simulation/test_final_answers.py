@@ -123,7 +123,7 @@ def test_a_removal_that_is_not_committed_is_not_said_to_have_happened() -> None:
     assert gone not in play.old.consensus.members
     second = play.ask(play.old, "RemoveMember", removal)
     assert isinstance(second, QuorumlogError)
-    assert "is no member" not in str(second)
+    assert "is not a member" not in str(second)
     answer = play.ask(play.old, "CheckStop", service_pb2.CheckStopRequest(node_id=gone))
     assert isinstance(answer, QuorumlogError), "it said that the node can be stopped"
     play.others_elect()
