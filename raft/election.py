@@ -263,7 +263,7 @@ class Voting:
         if not self._hard_state.voter and not self._may_save(1):
             return
         if self._peers.make_voter(self._raft_log):
-            logger.info("this node's votes and copies count from now on")
+            logger.info("this node is now a voter")
 
 
 LATE_S: Final = 0.05  # less is ordinary, and covered by the timeouts as they are
@@ -300,7 +300,7 @@ class AdaptiveTimeout:
             if self._peak_s >= ALARM_S:
                 self._alarms.raise_(
                     Alarm.OVERLOADED,
-                    f"a message of {peer_id} came {late_s:.2f} s late: elections wait longer",
+                    f"a message from {peer_id} arrived {late_s:.2f} s late: extending election timeouts",
                 )
 
     def forget(self, peer_id: str) -> None:
@@ -319,7 +319,7 @@ class AdaptiveTimeout:
         """Wait less, as time has passed."""
         self._peak_s, self._peak_at = self.at(now), now
         if self._peak_s < ALARM_S:
-            self._alarms.lower(Alarm.OVERLOADED, "messages come in time again")
+            self._alarms.lower(Alarm.OVERLOADED, "messages arrive on time again")
         if self._peak_s < LATE_S:
             self._peak_s = 0.0
         self._engine.extend_timeouts(self._peak_s)

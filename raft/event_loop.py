@@ -169,7 +169,7 @@ class LoopWatch:
         self.histogram.add(late_s)
         if late_s >= BLOCKED_S:
             self._late_at = now
-            self._alarms.raise_(Alarm.LOOP_BLOCKED, f"the event loop stood still for {late_s:.1f} s")
+            self._alarms.raise_(Alarm.LOOP_BLOCKED, f"the event loop was blocked for {late_s:.1f} s")
         elif self._late_at is not None:
             self._maybe_clear(late_s, now)
         self._poll_at(now + POLL_S)
@@ -180,4 +180,4 @@ class LoopWatch:
             self._late_at = now
         elif now - self._late_at >= CALM_S:
             self._late_at = None
-            self._alarms.lower(Alarm.LOOP_BLOCKED, "the event loop wakes in time again")
+            self._alarms.lower(Alarm.LOOP_BLOCKED, "the event loop is responsive again")

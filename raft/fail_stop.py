@@ -60,7 +60,7 @@ class FailStop:
         if gone is not None:  # then any other error came from that
             self._end(EXIT_DIRECTORY_GONE, str(gone), f"; {WHEN_GONE}", error)
         elif lacks_descriptors(error):  # amid a step that can be neither finished nor undone
-            self._end(EXIT_SYNC_FAILED, f"no file descriptor is left: {error}", "; start again", error)
+            self._end(EXIT_SYNC_FAILED, f"no file descriptor is left: {error}", "; restart the node", error)
         elif isinstance(error, Fatal):
             advice = f"; {WHEN_DAMAGED}" if error.exit_code == EXIT_DAMAGED else ""
             self._end(error.exit_code, str(error), advice, error)
@@ -71,7 +71,7 @@ class FailStop:
         elif isinstance(error, UnknownEntry):  # no bug: a traceback would only hide the advice
             self._end(EXIT_TOO_OLD, str(error), "", None)
         else:  # nothing that this process says can be trusted
-            self._end(EXIT_BUG, f"an invariant does not hold: {error!r}", "", error)
+            self._end(EXIT_BUG, f"internal error, an invariant does not hold: {error!r}", "", error)
 
     def _gone(self) -> DirectoryGone | None:
         try:
@@ -83,7 +83,7 @@ class FailStop:
     def _end(self, exit_code: int, why: str, advice: str, error: Exception | None) -> None:
         self.why_failed = why
         self._failed()
-        logger.critical("stopping at once: %s%s", why, advice, exc_info=error)
+        logger.critical("fatal error, exiting: %s%s", why, advice, exc_info=error)
         self._fatal(exit_code, why)
 
 

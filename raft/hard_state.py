@@ -98,7 +98,7 @@ class Saved:
         try:
             vote = body[start : start + size].decode() or None
         except UnicodeDecodeError as error:
-            raise DamagedHardState(f"{path}: the vote is no name: {error}") from error
+            raise DamagedHardState(f"{path}: the vote is not a valid node id: {error}") from error
         voter = version == 1 or body[-1] == _VOTER
         if version != FORMAT_VERSION:
             return cls(term, vote, voter)
@@ -133,7 +133,7 @@ class HardState:
         saved = load(files, path, directory_id, is_new=is_new)
         if saved is not None:
             if saved.forgotten:
-                raise Forgotten(f"{path}: the directory has forgotten what it once confirmed to its peers")
+                raise Forgotten(f"{path}: the directory is stale: it has lost confirmed entries or votes")
             self.term, self.vote, self.voter = saved.term, saved.vote, saved.voter
             self.incarnation = saved.incarnation
             found = files.open(path, writable=False).stamp()
@@ -183,7 +183,7 @@ class HardState:
         try:
             self._write(self.term, self.vote, self.voter, forgotten=True)
         except NoSpace as error:
-            raise SyncFailed(f"cannot save that the directory has forgotten: {error}") from error
+            raise SyncFailed(f"cannot mark the directory as stale: {error}") from error
         self.voter = False
 
     @property

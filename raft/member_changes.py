@@ -108,14 +108,14 @@ class MemberChanges:
         pending = self._begin(timeout_s, resolve)
         self._check_free()
         if node_id not in self._current.members:
-            raise MembershipRefused(f"{node_id} is no member")
+            raise MembershipRefused(f"{node_id} is not a member")
         if node_id == self._node_id:
-            raise MembershipRefused(f"{node_id} leads: it has to hand over before it is removed")
+            raise MembershipRefused(f"{node_id} is the leader: transfer leadership before removing it")
         voters = self._current.voters - {node_id}
         alive = {name for name in voters if self._is_responsive(name)}
         if not quorum.is_majority(alive, voters):
             raise MembershipRefused(
-                f"without {node_id} only {len(alive)} of {len(voters)} voters would answer: no majority"
+                f"without {node_id}, only {len(alive)} of {len(voters)} voters would be up: no majority"
             )
         logger.info("removing %s", node_id)
         self._append(self._current.without(node_id), pending)
@@ -127,11 +127,13 @@ class MemberChanges:
         pending = self._begin(timeout_s, resolve)
         self._check_free()
         if node_id not in self._current.members:
-            raise MembershipRefused(f"{node_id} is no member")
+            raise MembershipRefused(f"{node_id} is not a member")
         self._check_address_free(node_id, peer_address)
         member = Member()
         member.CopyFrom(self._current.members[node_id])
-        logger.info("%s moves from %s to %s", node_id, member.peer_address, peer_address)
+        logger.info(
+            "changing the peer address of %s from %s to %s", node_id, member.peer_address, peer_address
+        )
         member.peer_address = peer_address
         self._append(self._current.with_member(member), pending)
 
@@ -141,16 +143,16 @@ class MemberChanges:
             raise self._transfer.not_leader()
         voters = self._current.voters
         if node_id not in self._current.members:
-            return True, f"{node_id} is no member"
+            return True, f"{node_id} is not a member"
         if node_id not in voters:
-            return True, f"{node_id} is a learner: it is not counted"
+            return True, f"{node_id} is a learner: it does not count towards a majority"
         rest = [name for name in voters - {node_id} if self._keeps_up(name)]
         needed = quorum.majority(voters)
         if len(rest) < needed:
-            return False, f"{needed} of {len(voters)} voters are needed, {len(rest)} others keep up"
+            return False, f"{needed} of {len(voters)} voters are needed, {len(rest)} others are in sync"
         if node_id == self._node_id:
-            return True, f"{node_id} leads: hand over first, or writes pause until another is elected"
-        return True, f"{len(rest)} of {len(voters)} voters keep up without {node_id}"
+            return True, f"{node_id} is the leader: transfer leadership first to avoid a pause in writes"
+        return True, f"{len(rest)} of {len(voters)} voters are in sync without {node_id}"
 
     def advance(self) -> None:
         """Bind names to directories, and promote a learner that keeps up, if no change is under way."""
@@ -162,12 +164,12 @@ class MemberChanges:
             if name in self._identities and not member.learner and self._lacks_binding(name, member)
         }
         if bound:
-            logger.info("binding %s to their data directories", ", ".join(bound))
+            logger.info("recording the directory id of %s", ", ".join(bound))
             self._append({**self._current.members, **bound})
             return
         for name, member in self._current.members.items():
             if member.learner and name in self._identities and self._is_ready(name):
-                logger.info("%s has caught up: it is a full member now", name)
+                logger.info("%s has caught up: promoting it to voter", name)
                 voter = with_directory(member, self._identities[name].directory_id)
                 self._append(self._current.with_member(voter))
                 return
@@ -203,7 +205,7 @@ class MemberChanges:
         if not self._engine.is_leader_ready:
             raise MembershipRefused("this leader has not committed its first entry yet: try again")
         if self._transfer.in_progress:
-            raise MembershipRefused("leadership is being handed over")
+            raise MembershipRefused("a leadership transfer is in progress")
         self._wake()
         return self._proposer.proposals.watch(self._clock() + timeout_s, resolve)
 
@@ -244,4 +246,4 @@ class MemberChanges:
         if results is not None:
             pending.resolve(Committed(index, term, None, self._durability.policy))
         else:
-            pending.resolve(Dropped(f"another leader's entry took index {index}"))
+            pending.resolve(Dropped(f"another leader's entry replaced it at index {index}"))

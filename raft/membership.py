@@ -57,10 +57,10 @@ class Configuration:
         """Why a peer of that name and directory does not take part; None: it does."""
         member = self.members.get(node_id)
         if member is None:
-            return f"{node_id!r} is not a member of this cluster (any more): add it"
+            return f"{node_id!r} is not a member of this cluster: add it with `quorumlog cluster add`"
         if member.directory_id and member.directory_id != directory_id:
             return (
-                f"the data directory of {node_id!r} is not the member's: it may have forgotten "
+                f"the data directory of {node_id!r} is not the member's, so it may have lost "
                 f"its votes; remove {node_id!r} from the cluster and add it again"
             )
         return None

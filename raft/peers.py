@@ -88,18 +88,15 @@ class Peers:
         """Return why this node's votes and copies do not count, for people; None: they do."""
         me, members = self._node_id, self._members.current.members
         if me not in members:
-            return f"{me} is not a member of the cluster: it has to be added"
+            return f"{me} is not a member of the cluster: add it with `quorumlog cluster add`"
         if members[me].learner:
-            return f"{me} is a learner: it becomes a full member when it has caught up"
+            return f"{me} is a learner: it becomes a voter when it has caught up"
         if self._hard_state.voter:
             return None
         if self._hard_state.term == 0 and raft_log.last_index == 0:
             unseen = ", ".join(sorted(set(members) - self._untouched))
-            return (
-                f"the data directory is empty: it votes when {unseen} turn out to be empty too, which founds "
-                f"a cluster; in a cluster that has begun, remove {me} and add it again"
-            )
-        return "the data directory is new here: it votes when the leader has written it into the log"
+            return f"the data directory is empty: waiting for {unseen} to bootstrap the cluster"
+        return "the data directory is new: waiting for the leader to record its id"
 
     def make_voter(self, raft_log: RaftLog) -> bool:
         """Make this directory a voter if it is time (see membership.py). True: it was. Raises NoSpace."""

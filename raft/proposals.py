@@ -121,7 +121,9 @@ class ProposalSet:
         size, owner = proposal.size, proposal.owner
         if not self.has_room(owner, size):
             yours = f", {self._queue.held_by(owner)} of them yours" if owner else ""
-            raise Busy(f"{len(self._queue)} commands of {self._queue.size} bytes are waiting here{yours}")
+            raise Busy(
+                f"{len(self._queue)} commands ({self._queue.size} bytes) are queued on the leader{yours}"
+            )
         pending = PendingProposal(proposal, deadline, resolve, size)
         self._queue.append(owner, pending)
         heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
@@ -189,7 +191,7 @@ class ProposalSet:
     def dropped(self, index: int, term: int) -> None:
         """Another leader's entry took the place of ours: it will surely never be applied."""
         for pending in self._landed(index, term)[0]:
-            pending.resolve(Dropped(f"another leader's entry took index {index}"))
+            pending.resolve(Dropped(f"another leader's entry replaced it at index {index}"))
 
     def refuse_queued(self, error: RaftError) -> None:
         """Resolve all queued commands with that error: none can be proposed."""
@@ -212,7 +214,7 @@ class ProposalSet:
         for key in [key for key in self._in_flight if key[0] > index]:
             for pending in self._landed(*key)[0]:
                 pending.resolve(
-                    OutcomeUnknown("another leader took it from this log; it may still be applied")
+                    OutcomeUnknown("another leader removed it from this log; it may still be applied")
                 )
 
     def forget_up_to(self, index: int) -> None:
@@ -235,10 +237,10 @@ class ProposalSet:
                 continue
             if pending.proposed:
                 pending.resolve(
-                    OutcomeUnknown("no majority confirmed it within its time; it may still be applied")
+                    OutcomeUnknown("no majority acknowledged it before the timeout; it may still be applied")
                 )
             else:
-                pending.resolve(Busy("it was not proposed within its time"))
+                pending.resolve(Busy("it timed out in the leader's queue"))
 
     def _landed(self, index: int, term: int) -> tuple[Sequence[PendingProposal], int]:
         group, size, sync_policy = self._in_flight.pop((index, term), ((), 0, 0))

@@ -83,7 +83,7 @@ class Reads:
         wait.
         """
         if len(self._waiting) >= WAITING_MAX:
-            raise Busy(f"{len(self._waiting)} linearizable reads are waiting here")
+            raise Busy(f"{len(self._waiting)} linearizable reads are queued on this node")
         deadline = self._clock() + timeout_s
         read = Read(deadline, resolve)
         self._waiting.append(read)
@@ -133,7 +133,7 @@ class Reads:
                 self._network.send(peer_id, PeerMessage(term=term, read_index_reply=reply))
 
         if not self._engine.is_leader:
-            answer(NotConfirmed("this node does not lead"))
+            answer(NotConfirmed("this node is not the leader"))
             return
         try:
             self.ask(self._peers_wait_s, answer)
@@ -147,7 +147,7 @@ class Reads:
             return
         self._request = None
         for read in request.reads:
-            read.resolve(reply.index or NotConfirmed(f"{leader_id} could not confirm that it leads"))
+            read.resolve(reply.index or NotConfirmed(f"{leader_id} could not confirm its leadership"))
 
     def deadline(self) -> float:
         """Return when the time of a read is up."""

@@ -80,7 +80,11 @@ class SnapshotSender:
         try:
             if snapshot is None or snapshot.header.base < self._log.first_index:
                 snapshot = self._open(self._base_for(peer_id, progress))
-                logger.info("%s lacks entries before %d: sending the state", peer_id, snapshot.header.base)
+                logger.info(
+                    "sending a snapshot to %s, which lacks the entries before %d",
+                    peer_id,
+                    snapshot.header.base,
+                )
                 self.begun += 1
                 progress.become_snapshot(snapshot)
                 self._send(peer_id, snapshot, 0, b"")
@@ -102,7 +106,7 @@ class SnapshotSender:
         if snapshot is None or reply.base != snapshot.header.base:
             return
         if reply.installed:
-            logger.info("%s has the state before entry %d", peer_id, reply.base)
+            logger.info("%s installed the snapshot before entry %d", peer_id, reply.base)
             progress.installed()
         else:
             snapshot.answered(reply.position)
@@ -248,7 +252,7 @@ class SnapshotReceiver:
         except SyncFailed as error:
             fail(error)
         self._incoming = None
-        logger.warning("entries before %d are kept nowhere: this log begins there, too", base)
+        logger.warning("no peer retains the entries before %d: this log now starts there", base)
         self._found_snapshot()
         self._reply(incoming.leader_id, base, incoming.size, installed=True)
 
@@ -267,10 +271,10 @@ class SnapshotReceiver:
         if position != len(incoming.data):
             return incoming
         if position + len(piece) > incoming.size:
-            raise BadFrame(position, "end of the piece", incoming.size, position + len(piece))
+            raise BadFrame(position, "end of the chunk", incoming.size, position + len(piece))
         incoming.data += piece
         if len(incoming.data) == incoming.size and crc32c(incoming.data) != incoming.crc:
-            logger.warning("the state from %s arrived damaged: asking for it again", told.leader_id)
+            logger.warning("the snapshot from %s failed its checksum: requesting it again", told.leader_id)
             incoming.data.clear()
         return incoming
 
@@ -278,10 +282,10 @@ class SnapshotReceiver:
         assert incoming.header.base - 1 > self._raft_log.commit_index, "would take back committed entries"
         base, first_index, last_index = incoming.header.base, self._log.first_index, self._log.last_index
         if last_index < first_index:
-            logger.info("this node is new: it begins with the state before entry %d", base)
+            logger.info("installing the leader's snapshot before entry %d on this new node", base)
         else:
             logger.warning(
-                "entries before %d are kept nowhere: the leader's state replaces entries %d to %d",
+                "the leader has deleted the entries before %d: its snapshot replaces entries %d to %d",
                 base,
                 first_index,
                 last_index,
@@ -330,7 +334,7 @@ class SnapshotReceiver:
         self._installation = self._incoming = None
         self.installs += 1
         base = incoming.header.base
-        logger.warning("this log starts over at entry %d", base)
+        logger.warning("installed the snapshot: the log now starts at entry %d", base)
         self._reply(incoming.leader_id, base, incoming.size, installed=True)
         self._installed()
 
@@ -342,7 +346,7 @@ class SnapshotReceiver:
 def _incoming_of(peer_id: str, session: int, term: int, message: InstallSnapshot) -> Incoming:
     """Return the state that a message announces, without data. Raises BadFrame."""
     if message.size > SNAPSHOT_BYTES_MAX:
-        raise BadFrame(0, "size of the state", SNAPSHOT_BYTES_MAX, message.size)
+        raise BadFrame(0, "snapshot size", SNAPSHOT_BYTES_MAX, message.size)
     if not 0 < message.previous_base < message.base:
         raise BadFrame(0, "base of the segment before", message.base - 1, message.previous_base)
     header = SegmentHeader(

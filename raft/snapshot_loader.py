@@ -27,7 +27,7 @@ from quorumlog.storage.format import KIND_MEMBERSHIP
 
 logger = logging.getLogger(__name__)
 
-WHY_NOT_VOTING: Final = "its state files are lost: it takes part again when a peer has sent it one"
+WHY_NOT_VOTING: Final = "its snapshots are lost: waiting for a copy from a peer"
 SEARCHED_SEGMENTS: Final = 2  # for members, from the log's end: all of a long log takes minutes
 
 
@@ -70,7 +70,7 @@ class SnapshotLoader:
         """The machine gets the state as of the entry before `base`, from wherever it came."""
         self.base = base
         if self._lost is not None:
-            logger.warning("a state is here again: this node goes on from entry %d", base)
+            logger.warning("recovered a snapshot: resuming at entry %d", base)
             self._lost, self.is_lost = None, False
 
     def _ask_peers(self) -> None:
@@ -81,10 +81,10 @@ class SnapshotLoader:
             lost = self._lost
             reason = (
                 f"{lost.reason}; no other node has a copy. If a backup of this directory has {lost.file}, "
-                "put that one file back: it never changes"
+                "restore that one file: it never changes"
             )
             raise StateLost(lost.file, lost.position, lost.entry, reason)
-        logger.error("%s: asking %s for it; until then this node takes no part", self._lost, ", ".join(peers))
+        logger.error("%s: inactive until %s can send a copy", self._lost, ", ".join(peers))
 
     def _find_members(self) -> None:
         """Add the members in the log's end to those of the configuration file: their addresses matter."""

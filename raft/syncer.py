@@ -109,6 +109,6 @@ class Syncer:
     def _prepared(self, error: BaseException | None) -> None:
         self._preparing = False
         if isinstance(error, NoSpace):
-            logger.warning("no room for the next segment yet: %s", error)
+            logger.warning("no disk space to preallocate the next segment: %s", error)
         elif error is not None:
             fail(error)

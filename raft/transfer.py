@@ -70,19 +70,19 @@ class Transfer:
         if not self._engine.is_leader:
             raise self.not_leader()
         if not self._engine.is_leader_ready or self._members.current.index > self._raft_log.commit_index:
-            raise TransferFailed("this leader has not committed its first entry, or a change of members, yet")
+            raise TransferFailed("the leader's first entry or a membership change is not committed yet")
         if self._attempt is not None:
-            raise TransferFailed(f"leadership is being handed to {self._attempt.target} already")
+            raise TransferFailed(f"a leadership transfer to {self._attempt.target} is in progress")
         name = target or self._leader.furthest()
         if name is None:
             raise TransferFailed("no other voter is connected")
         if name == self._node_id:
-            raise TransferFailed(f"{name} leads already")
+            raise TransferFailed(f"{name} is already the leader")
         if not self._members.is_voter(name):
-            raise TransferFailed(f"{name} is no voter of this cluster")
+            raise TransferFailed(f"{name} is not a voter of this cluster")
         if not self._leader.counts(name):
             raise TransferFailed(f"{name} is not connected to the leader")
-        logger.info("term %d: handing leadership to %s", self._engine.term, name)
+        logger.info("transferring leadership to %s in term %d", name, self._engine.term)
         self._attempt = Attempt(name, self._engine.term, self._clock() + timeout_s, resolve)
         self.in_progress = True
         self._wake()
@@ -115,14 +115,14 @@ class Transfer:
     def on_timeout_now(self, peer_id: str) -> None:
         """A leader hands over to this node, which may vote."""
         if peer_id == self._engine.leader_id and self._members.is_voter(self._node_id):
-            logger.info("term %d: %s hands leadership over to this node", self._engine.term, peer_id)
+            logger.info("term %d: %s is transferring leadership to this node", self._engine.term, peer_id)
             self.campaign_term = self._engine.term + 1
             self._engine.campaign_now()  # a heartbeat may come with the same packet
 
     def _tell(self, attempt: Attempt, now: float) -> None:
         progress = self._leader.progress.get(attempt.target)
         if progress is None or not self._leader.counts(attempt.target):
-            self._fail(f"the connection with {attempt.target} ended; this node leads on")
+            self._fail(f"the connection to {attempt.target} closed; this node remains the leader")
         elif progress.match >= self._raft_log.last_index:
             attempt.told = True
             attempt.deadline = min(attempt.deadline, now + self._settles_s)
@@ -141,5 +141,5 @@ def _why_not(attempt: Attempt, *, leads: bool) -> str:
     if not attempt.told:
         return f"{attempt.target} did not catch up in time"
     if leads:
-        return f"{attempt.target} was told to stand and did not win in time; this node leads on"
-    return f"{attempt.target} was told to stand; no new leader is known yet"
+        return f"{attempt.target} was not elected in time; this node remains the leader"
+    return f"leadership transfer to {attempt.target} timed out; no new leader is known yet"

@@ -87,7 +87,7 @@ class Alarms:
             if not lacked:
                 logger.error("writes that need a new file wait until a file descriptor is free: %s", error)
         elif Alarm.DISK_FULL not in self.raised:
-            logger.error("the disk is full, writes are refused until there is room: %s", error)
+            logger.error("the disk is full, writes are refused until space is freed: %s", error)
             self.raised.add(Alarm.DISK_FULL)
             self.full_count += 1
             self._changed()
@@ -102,7 +102,7 @@ class Alarms:
         """A write found room on the disk."""
         self._lacks_descriptors = False
         if Alarm.DISK_FULL in self.raised:
-            logger.warning("there is room on the disk again")
+            logger.warning("disk space is available again: accepting writes")
             self.raised.discard(Alarm.DISK_FULL)
             self._changed()
 
@@ -116,7 +116,7 @@ class Alarms:
     def lower(self, alarm: str, why: str) -> None:
         """Clear an alarm, if it is raised."""
         if alarm in self.raised:
-            logger.warning("alarm %s has ended: %s", alarm, why)
+            logger.warning("alarm %s cleared: %s", alarm, why)
             self.raised.discard(alarm)
             self._changed()
 
@@ -125,7 +125,7 @@ class Alarms:
         if problem:
             self.raise_(alarm, problem)
         else:
-            self.lower(alarm, "its cause is gone")
+            self.lower(alarm, "the cause is resolved")
 
     def damage(self, error: Damaged) -> None:
         """The leader met a bad frame. It never sends one: the peer waits for the repair, or for another
@@ -175,7 +175,7 @@ class Alarms:
         before = {alarm for alarm in self.raised if alarm.startswith(Alarm.DAMAGE)}
         for name, error in damaged.items():
             if f"{Alarm.DAMAGE} {name}" not in before:
-                logger.error("damaged, not served until it is repaired: %s", error)
+                logger.error("corrupt file, not served until it is repaired: %s", error)
         self.raised = self.raised - before | now
         self._changed()
 

@@ -23,20 +23,20 @@ from typing import NoReturn
 from quorumlog.storage.errors import Damaged, SyncFailed
 
 EXIT_TOO_OLD = 1  # the log needs a newer version; the same code as when a node finds that at its start
-EXIT_BUG = 70  # an invariant does not hold (sysexits: EX_SOFTWARE)
+EXIT_BUG = 70  # internal error, an invariant does not hold (sysexits: EX_SOFTWARE)
 EXIT_DIRECTORY_GONE = 72  # the data directory was deleted or moved under the node (EX_OSFILE)
 EXIT_SYNC_FAILED = 74  # fsync failed: the state of the disk is unknown (EX_IOERR)
 EXIT_DAMAGED = 75  # a file that a vote or a commit rests on is damaged
 
 # Advice for the last one: the node cannot repair itself safely.
 WHEN_DAMAGED = (
-    "this node must not take part with damaged data: remove it from the cluster, empty its directory and "
+    "this node cannot rejoin with corrupt data: remove it from the cluster, empty its directory and "
     "add it again; the other nodes have every acknowledged record. Do not put an old copy of the directory "
     "back: it lacks the node's latest acknowledgements and votes"
 )
 
 WHEN_GONE = (
-    "nothing is acknowledged any more. If the directory was moved, move it back and start the node; if it "
+    "no further writes are acknowledged. If the directory was moved, move it back and start the node; if it "
     "was deleted, remove the node from the cluster and add it again"
 )
 

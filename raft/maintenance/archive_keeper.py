@@ -130,7 +130,7 @@ class ArchiveKeeper:
 
     def _remove(self, files: Sequence[int]) -> None:
         if files:
-            logger.info("%d archive files go", len(files))
+            logger.info("deleting %d obsolete archive file(s)", len(files))
             self._is_removing = True
             self._archive.forget(files)
             self._worker.submit(lambda: self._archive.remove(files), self._removed)

@@ -53,7 +53,7 @@ class ArchiveReplicator:
     ) -> None:
         """Resolve when a majority has the files, or after `timeout_s` without progress. Raises Busy."""
         if self._replication is not None:
-            raise Busy("other archive files are on their way to the nodes")
+            raise Busy("other archive files are being replicated")
         self._replication = _Replication(files, timeout_s, self._clock() + timeout_s, resolve)
         self._poll_now()
 

@@ -91,7 +91,7 @@ class Backfiller:
             return False
         self._log.join(front)
         self._front = None
-        logger.info("this log begins with entry %d now", self._log.first_index)
+        logger.info("backfill: the log now starts at entry %d", self._log.first_index)
         for base, next_base in pairwise(sorted(front.sizes)):
             if self._log.open_view(base).is_before_state:
                 self._log.miss_state(next_base)  # its peer went away, or lacked it: the repairer asks all
@@ -142,6 +142,6 @@ class Backfiller:
                 yield copy.sync
                 return copy
         except Damaged as damage:
-            logger.error("%s of %s is damaged: %s", file.name, peer_id, damage)
+            logger.error("the copy of %s from %s is corrupt: %s", file.name, peer_id, damage)
         yield copy.discard
         return None

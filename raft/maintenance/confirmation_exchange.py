@@ -79,7 +79,7 @@ class ConfirmationExchange:
         if (lost := self.confirmations.take_loss(identity)) is not None:
             logger.error(
                 "%s has lost entries %d to %d, which its disk had confirmed: "
-                "under a weak sync policy a power cut can do that",
+                "a power failure can cause this under a weak sync policy",
                 peer_id,
                 *lost,
             )

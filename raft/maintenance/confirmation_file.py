@@ -56,7 +56,7 @@ def load(files: FileSystem, path: Path) -> list[Confirmed]:
     try:
         return decode(content)[0]
     except ValueError as error:
-        logger.warning("%s: %s: the earlier confirmations of peers are lost", path, error)
+        logger.warning("%s: %s: discarding the recorded history of peers' directories", path, error)
         return []
 
 
@@ -101,7 +101,7 @@ def decode(content: bytes) -> tuple[list[Confirmed], Stamp]:
     try:
         return list(Message.FromString(body).confirmed), Stamp.decode(stamp)
     except DecodeError as error:
-        raise ValueError("the body is no Confirmations") from error
+        raise ValueError("the body is not a Confirmations message") from error
 
 
 RETRY_S: Final = 1.0  # after the disk was full
@@ -151,7 +151,7 @@ class ConfirmationWriter:
         self.busy = False
         if isinstance(error, NoSpace):
             if not self._lacks_space:  # it tries again and again
-                logger.warning("the confirmations of peers are not written yet: %s", error)
+                logger.warning("cannot write the file of peers' confirmations yet: %s", error)
             self._lacks_space = True
             self._confirmations.is_urgent = True
             self._retry_at = self._clock() + RETRY_S

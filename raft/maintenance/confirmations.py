@@ -45,10 +45,12 @@ class Record:
         if _starts(identity.incarnation) <= _starts(self.incarnation):
             return None
         if identity.term < self.term:
-            return _stale_message(self.node_id, f"it was in term {self.term}, it says {identity.term}")
+            return _stale_message(
+                self.node_id, f"it was in term {self.term}, but reports term {identity.term}"
+            )
         if identity.durable_index < self.index:
             return _stale_message(
-                self.node_id, f"it had entry {self.index}, its log ends at {identity.durable_index}"
+                self.node_id, f"it had entry {self.index}, but its log ends at {identity.durable_index}"
             )
         return None
 
@@ -116,7 +118,7 @@ class Confirmations:
             # It may be a late Hello, so the verdict is not kept against later processes on the directory.
             starts = _starts(identity.incarnation), _starts(known.incarnation)
             return _stale_message(
-                known.node_id, "it was started {} times before, it says {}".format(*starts[::-1])
+                known.node_id, "it was started {} times, but reports {}".format(*starts[::-1])
             )
         return None
 
@@ -199,7 +201,7 @@ def decode(message: Confirmed) -> Record:
 
 def _stale_message(node_id: str, why: str) -> str:
     return (
-        f"the data directory of {node_id!r} has forgotten what it confirmed, as an old copy has: {why}; "
+        f"the data directory of {node_id!r} is stale, possibly an old copy: {why}; "
         f"remove {node_id!r} from the cluster, empty its directory and add it again"
     )
 

@@ -61,9 +61,11 @@ class DiskWatch:
         self._poll_at = now + POLL_S
         busy_s = self._syncer.busy_s(now)
         if busy_s < self._limit_s / 2:
-            self._alarms.lower(Alarm.DISK_STALLED, "the disk answers again")
+            self._alarms.lower(Alarm.DISK_STALLED, "the disk is responding again")
         else:
-            self._alarms.raise_(Alarm.DISK_STALLED, f"a sync of the log has not returned for {busy_s:.1f} s")
+            self._alarms.raise_(
+                Alarm.DISK_STALLED, f"an fsync of the log has not returned for {busy_s:.1f} s"
+            )
         if not self._leader.leads_others or busy_s < self._limit_s:
             self._leader.is_silent = False
         elif not (self._leader.is_silent or self._is_handing_over) and self._leader.others_hold(
@@ -72,7 +74,7 @@ class DiskWatch:
             self._step_down()
 
     def _step_down(self) -> None:
-        logger.error("this node's disk is stalled, and the others hold the entries: handing leadership over")
+        logger.error("this node's disk is stalled, and the others are in sync: transferring leadership")
         self._is_handing_over = True
         try:
             self._transfer.begin(None, self._hand_over_s, self._handed_over)
@@ -82,5 +84,5 @@ class DiskWatch:
     def _handed_over(self, outcome: TransferOutcome) -> None:
         self._is_handing_over = False
         if isinstance(outcome, RaftError) and self._leader.leads_others:
-            logger.error("falling silent, so that the others elect a leader: %s", outcome)
+            logger.error("stopping heartbeats to force an election: %s", outcome)
             self._leader.is_silent = True

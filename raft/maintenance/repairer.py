@@ -126,7 +126,7 @@ class Repairer:
             self._worker.submit(copy.discard, _discarded)
         if is_repaired:
             self._given_up.discard(file)
-            logger.log(_level_of(file), "%s is whole again", file.name)
+            logger.log(_level_of(file), "%s is intact", file.name)
             self._repaired()
         elif file in self._wanted:
             self._not_before[file] = self._clock() + RETRY_S
@@ -163,7 +163,7 @@ class Repairer:
                 return True
         if tried and file not in self._given_up and self._is_still_needed(file):
             self._given_up.add(file)  # it may take days until another peer is there
-            logger.error("%s: no peer has a good copy; asking again every %.0f s", file.name, RETRY_S)
+            logger.error("%s: no peer has a good copy; retrying every %.0f s", file.name, RETRY_S)
         return False
 
     def _remake_index(self, file: SealedFile) -> Script:
@@ -190,7 +190,7 @@ class Repairer:
         try:
             yield from checked(check)
         except Damaged as damage:
-            logger.error("the copy from %s is damaged, too: %s", peer_id, damage)
+            logger.error("the copy from %s is also corrupt: %s", peer_id, damage)
             return False
         yield copy.sync
         log.install_copy(copy, check.log.neighbours if check.log is not None else None)
@@ -218,7 +218,7 @@ class Repairer:
         expected = (header.previous_term, header.previous_chain)
         if (chunk.previous_term, chunk.previous_chain) == expected:
             return True
-        logger.error("%s: the one of %s follows another entry %d", file.name, peer_id, file.base - 1)
+        logger.error("%s: the copy from %s follows a different entry %d", file.name, peer_id, file.base - 1)
         return False
 
 

@@ -171,13 +171,13 @@ class Retention:
         drop = self._drop
         assert drop is not None
         if isinstance(error, NoSpace):
-            logger.warning("retention: no room to note the new start yet: %s", error)
+            logger.warning("retention: no disk space to record the new log start: %s", error)
             self._drop = None
             return
         if error is not None:
             fail(error)
         self._log.forget(drop)
-        logger.info("retention: segments %d to %d go", drop.bases[0], drop.bases[-1])
+        logger.info("retention: deleting %d segment(s), starting with %d", len(drop.bases), drop.bases[0])
         self._worker.submit(drop.remove, self._removed)
 
     def _removed(self, error: BaseException | None) -> None:

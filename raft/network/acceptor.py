@@ -83,7 +83,7 @@ class Acceptor:
         except BlockingIOError:
             return
         except OSError as error:
-            logger.warning("a connection cannot be accepted: %s", error)
+            logger.warning("cannot accept a connection: %s", error)
             self._loop.remove_reader(listening)
             self._loop.call_later(_PAUSE_S, self._listen, listening)
             return

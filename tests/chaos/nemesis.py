@@ -320,7 +320,7 @@ class Nemesis:
 
     def _remove(self, node: str) -> None:
         request = service_pb2.RemoveMemberRequest(node_id=node, timeout_ms=10_000)
-        self._admin(lambda stub: stub.RemoveMember(request, timeout=11 * UNIT_S), "no member")
+        self._admin(lambda stub: stub.RemoveMember(request, timeout=11 * UNIT_S), "not a member")
 
     def _add(self, node: str) -> None:
         address = self._target.peers[node]

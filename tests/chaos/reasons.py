@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 _LINE = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3}) \w+ (\S+) [\w.]+: (.*)")
-_LEADS = re.compile(r"term (\d+): this node leads from entry \d+ on")
+_LEADS = re.compile(r"became leader in term (\d+) at index \d+")
 
 
 @dataclass(frozen=True, slots=True)

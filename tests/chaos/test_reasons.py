@@ -8,10 +8,10 @@ from tests.chaos.reasons import Election, elections, explain
 
 KILLED_S = datetime(2026, 1, 31, 12, 0, 0).timestamp()
 LOGS = {
-    "n1": "2026-01-31 11:59:00,000 INFO n1 quorumlog.raft.replica: term 4: this node leads from entry 7 on\n",
-    "n2": "2026-01-31 12:00:01,250 INFO n2 quorumlog.raft.replica: term 7: this node leads from entry 90 on\n"
+    "n1": "2026-01-31 11:59:00,000 INFO n1 quorumlog.raft.replica: became leader in term 4 at index 7\n",
+    "n2": "2026-01-31 12:00:01,250 INFO n2 quorumlog.raft.replica: became leader in term 7 at index 90\n"
     "Traceback (most recent call last):\n"
-    "2026-01-31 12:00:09,000 INFO n2 quorumlog.raft.replica: term 7: this node leads no longer\n",
+    "2026-01-31 12:00:09,000 INFO n2 quorumlog.raft.replica: stepped down as leader of term 7\n",
 }
 
 

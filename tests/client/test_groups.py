@@ -254,7 +254,7 @@ async def test_a_partition_of_another_consumer_cannot_be_committed(log: AsyncEmb
         await take(consumer, 1)
         with pytest.raises(GroupFenced, match="orders/0 is not assigned to this consumer"):
             await consumer.commit({("orders", 0): 2})
-        with pytest.raises(GroupFenced, match=r"has it|it is assigned to"):
+        with pytest.raises(GroupFenced, match=r"it is assigned to"):
             await log.commit_offsets("billing", {ONE: 3})
 
 

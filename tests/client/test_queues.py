@@ -314,9 +314,9 @@ async def test_kinds_are_not_mixed(log: AsyncEmbeddedLog) -> None:
     await log.commit_offsets("billing", {("jobs", 0): 1})
     with pytest.raises(InvalidRequest, match=r"client\.consumer\(\)"):
         await anext(log.queue("jobs", group="billing"))
-    with pytest.raises(InvalidRequest, match=r"is (no|not a) queue"):
+    with pytest.raises(InvalidRequest, match=r"is not a queue"):
         await log.pause_group("billing")
-    with pytest.raises(InvalidRequest, match=r"is (no|not a) queue"):
+    with pytest.raises(InvalidRequest, match=r"is not a queue"):
         await log.peek_group("billing")
 
 

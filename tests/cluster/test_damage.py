@@ -84,8 +84,8 @@ def test_a_flipped_byte_is_found_by_verify_and_repaired_under_load(
     for node in cluster:
         check_replica(cluster.replica(node.node_id), "t", promised)
     log = cluster[damaged].log_text()
-    assert f"damaged, not served until it is repaired: {victim.name}" in log
-    assert f"{victim.name} is whole again" in log
+    assert f"corrupt file, not served until it is repaired: {victim.name}" in log
+    assert f"{victim.name} is intact" in log
     code, report = verify(cluster)
     assert (code, report["equal"], report["damage"]) == (0, True, {})
     for path in sealed_logs(cluster, damaged):

@@ -108,7 +108,7 @@ def test_a_wiped_node_is_refused_until_it_is_removed_and_added(cluster: NodeClus
         assert_not_voting(cluster, wiped, "is not the member's")
         leader = eventually(lambda: client.status().leader_id, "a node leads")
         eventually(lambda: refusal_of(cluster, leader, wiped), "the leader says why it refuses it")
-        assert "this node does not vote: the data directory is empty" in cluster[wiped].log_tail()
+        assert "this node is not voting: the data directory is empty" in cluster[wiped].log_tail()
         with pytest.raises(errors.MembershipRefused, match="remove"):
             client.add_member(wiped, "127.0.0.1:1")
         # Its vote would make two of three.

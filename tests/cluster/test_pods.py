@@ -109,7 +109,7 @@ def test_three_become_five_become_three_and_a_lost_volume_is_replaced(pods: Pods
         assert "3 voters" in pods.run("quorumlog-0", "quorumlog", "cluster", "members")
         pods.lose("quorumlog-2")
         pods.start("quorumlog-2")
-        eventually(lambda: "does not vote" in pods.log("quorumlog-2"), "an empty node does not vote", 60)
+        eventually(lambda: "is not voting" in pods.log("quorumlog-2"), "an empty node does not vote", 60)
         load.wait_for_more()
         run_section("A volume is lost", shell)
         pods.wait_until_ready()

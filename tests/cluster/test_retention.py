@@ -40,7 +40,7 @@ def test_a_node_that_was_stopped_while_retention_dropped_what_it_lacks(start_clu
         cluster.start(again)
         load.wait_for_more(300, units=60)
         promised = load.finish()
-    eventually(lambda: "starts over at entry" in cluster[away].log_text(), "it took a state", 60)
+    eventually(lambda: "installed the snapshot" in cluster[away].log_text(), "it took a state", 60)
     for node in cluster:
         check_from_the_start(cluster, node.node_id, promised)
     check_files_are_equal(cluster)
@@ -78,12 +78,12 @@ def test_a_node_that_lost_its_states_gets_one_from_a_peer(start_cluster: StartCl
         path.unlink()
     cluster.start("n1")
     status = eventually(lambda: cluster.status("n1"), "n1 answers")
-    assert "its state files are lost" in status.not_voting
+    assert "its snapshots are lost" in status.not_voting
     with pytest.raises(grpc.RpcError) as refused:
         cluster.replica("n1").read_all(TOPIC, 0)
     assert refused.value.code() is grpc.StatusCode.UNAVAILABLE, refused.value
     cluster.start("n2")  # with n1 a majority: one peer is enough
-    eventually(lambda: "a state is here again" in cluster["n1"].log_text(), "it got a state", 60)
+    eventually(lambda: "recovered a snapshot" in cluster["n1"].log_text(), "it got a state", 60)
     cluster.wait_for_leader()
     cluster.start("n3")
     for node in cluster:
@@ -107,7 +107,7 @@ def test_a_cluster_of_one_that_lost_its_states_says_which_file_to_put_back(
     node.start()
     assert node.wait_for_exit() == EXIT_DAMAGED
     named = min(states)  # that of the first segment
-    assert f"If a backup of this directory has {named.name}, put that one file back" in node.log_text()
+    assert f"If a backup of this directory has {named.name}, restore that one file" in node.log_text()
     named.write_bytes(states[named])
     cluster.start("n1")
     cluster.wait_for_leader()

@@ -20,7 +20,7 @@ from tests.support.waiting import UNIT_S, eventually
 TOPIC = "events"
 TRANSFERS = 20
 
-_LEADS = re.compile(r"term (\d+): this node leads from entry")
+_LEADS = re.compile(r"became leader in term (\d+)")
 
 
 def test_leadership_goes_round_under_load_and_nothing_is_lost(cluster: NodeCluster) -> None:

@@ -25,4 +25,4 @@ async def test_a_full_table_raises_the_alarm_and_logs_one_refusal(tmp_path, monk
         await logged("TABLE_NEARLY_FULL groups: 1 of 1 used")
         assert caplog.text.count("table groups is full") == 1
         await log.delete_group("first")
-        await logged("TABLE_NEARLY_FULL groups has ended")
+        await logged("TABLE_NEARLY_FULL groups cleared")

@@ -66,7 +66,7 @@ async def test_a_failed_sync_ends_everything_until_it_is_opened_again(
         with pytest.raises(LogFailed, match="Input/output error") as failed:
             await producer.send("orders", b"lost or not")
         assert (failed.value.outcome_unknown, failed.value.retriable) == (True, False)
-        assert "stopping at once" in caplog.text
+        assert "fatal error, exiting" in caplog.text
 
         with pytest.raises(LogFailed):
             await waiting

@@ -55,8 +55,8 @@ class TestRecords:
         [
             (said(4, durable_index=49), "it had entry 50, its log ends at 49"),
             (said(4, term=3), "it was in term 4, it says 3"),
-            (said(2), "it was started 3 times before, it says 2"),
-            (said(3, drawn=8), "it was started 3 times before, it says 3"),
+            (said(2), "it was started 3 times, but reports 2"),
+            (said(3, drawn=8), "it was started 3 times, but reports 3"),
         ],
     )
     def test_who_knows_less_has(self, known: Confirmations, identity: PeerIdentity, why: str) -> None:
@@ -148,7 +148,7 @@ class TestTheFile:
         disk = SimulatedDisk()
         disk.open(Path("/confirmed"), create=True).pwritev([content[:-1]], 0)
         assert recorder.load(disk, Path("/confirmed")) == []
-        assert "the earlier confirmations of peers are lost" in caplog.text
+        assert "discarding the recorded history" in caplog.text
         assert recorder.load(disk, Path("/nothing")) == []
 
 
@@ -327,7 +327,7 @@ def test_a_full_disk_only_puts_the_file_off_and_is_said_once(caplog: pytest.LogC
         5.0,
     )
     assert leader.disk.faults[0].times == 0
-    assert caplog.text.count("not written yet") == 1
+    assert caplog.text.count("cannot write the file of peers") == 1
 
 
 class Forgetful(Node):
@@ -501,7 +501,7 @@ def test_a_node_survives_an_old_clone_of_itself() -> None:
     cluster.run(2.0)  # the others know what the node has
     clone = replace(image, incarnation=life(9, drawn=9))
     for other in others:
-        assert "has forgotten what it confirmed" in str(up(other).handshake.why_stale(clone))
+        assert "is stale" in str(up(other).handshake.why_stale(clone))
         up(other).update_network()  # as when the members change: sessions are judged again
     for _ in range(3):
         cluster.run_until(cluster.converged)

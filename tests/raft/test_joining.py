@@ -223,7 +223,7 @@ def test_a_segment_is_checked_while_it_arrives(
     """The check never takes missing bytes for damage. A bit that flips on the way costs one attempt."""
     for module in ("raft.maintenance.script_runner", "raft.maintenance.segment_server"):
         monkeypatch.setattr(f"quorumlog.{module}.CHUNK_BYTES", 1 << 9)
-    for name in ("copy.SYNC_BYTES", "check.PIECE_BYTES", "front.CHUNK_BYTES"):
+    for name in ("copy.SYNC_BYTES", "check.PIECE_BYTES", "front.PIECE_BYTES"):
         monkeypatch.setattr(f"quorumlog.storage.{name}", 1 << 12)
     read, flips = segment_server.ServedFile.read, [9 << 9] if is_damaged else []
 
@@ -247,7 +247,7 @@ def test_a_segment_is_checked_while_it_arrives(
     joining, _ = begin_joining(cluster)
     cluster.run_until(lambda: is_voter(cluster), 60.0)
     assert min(verified) > 0
-    assert caplog.text.count("is damaged") == is_damaged
+    assert caplog.text.count("is corrupt") == is_damaged
     joining.kill(power_loss=True)
     joining.start()
     check_files(cluster)

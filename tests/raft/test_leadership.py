@@ -175,9 +175,9 @@ class TestTransfer:
         down, follower = others(cluster, leader)
         with pytest.raises(NotLeader):
             self.ask(follower)
-        with pytest.raises(TransferFailed, match="leads already"):
+        with pytest.raises(TransferFailed, match="already the leader"):
             self.ask(leader, leader.name)
-        with pytest.raises(TransferFailed, match="no voter"):
+        with pytest.raises(TransferFailed, match="not a voter"):
             self.ask(leader, "n9")
         down.kill()
         cluster.run(0.5)

@@ -87,7 +87,7 @@ class TestLostStates:
         newest = up(node).log.bases[-1]
         assert set(up(node).log.fenced) == {SealedFile(first, "state"), SealedFile(newest, "state")}
         assert (up(node).log.first_index, up(node).log.last_index) == (first, last)
-        assert "its state files are lost" in str(up(node).handshake.why_not_voting())
+        assert "its snapshots are lost" in str(up(node).handshake.why_not_voting())
         cluster.run_until(lambda: bool(up(node).alarms.raised))
         assert f"DAMAGE {SealedFile(first, 'state').name}" in up(node).alarms.raised
         cluster.run_until(lambda: takes_part(node))
@@ -280,5 +280,5 @@ class TestLostStates:
         cluster = shortened(1)
         (node,) = cluster.nodes.values()
         lose(node)
-        with pytest.raises(StateLost, match="put that one file back"):
+        with pytest.raises(StateLost, match="restore that one file"):
             node.start()

@@ -334,9 +334,9 @@ class TestRemoving:
 
     def test_a_leader_is_not_removed_before_it_has_handed_over(self, cluster: Cluster) -> None:
         leader = settled(cluster)
-        with pytest.raises(MembershipRefused, match="hand over"):
+        with pytest.raises(MembershipRefused, match="transfer leadership"):
             remove(cluster, leader, leader.name)
-        with pytest.raises(MembershipRefused, match="no member"):
+        with pytest.raises(MembershipRefused, match="not a member"):
             remove(cluster, leader, "n9")
 
     def test_a_new_leader_listens_before_it_says_who_answers(self, cluster: Cluster) -> None:
@@ -439,12 +439,12 @@ def test_check_stop_counts_who_keeps_up(cluster: Cluster) -> None:
     assert up(leader).changes.check_stop(first.name)[0]
     safe, reason = up(leader).changes.check_stop(leader.name)
     assert safe
-    assert "hand over" in reason
+    assert "transfer leadership" in reason
     second.kill()
     cluster.run(2.0)
     assert not up(leader).changes.check_stop(first.name)[0]
     assert up(leader).changes.check_stop(second.name)[0]
-    assert up(leader).changes.check_stop("n9") == (True, "n9 is no member")
+    assert up(leader).changes.check_stop("n9") == (True, "n9 is not a member")
 
 
 def test_a_change_whose_callback_never_comes_gets_an_honest_outcome(cluster: Cluster) -> None:

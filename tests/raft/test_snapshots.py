@@ -481,7 +481,7 @@ def test_a_cluster_that_begins_again_from_states_and_entries(cluster: Cluster) -
         settle(cluster)
 
 
-@pytest.mark.parametrize("wrong", ["size", "piece", "previous_base"])
+@pytest.mark.parametrize("wrong", ["size", "chunk", "previous_base"])
 def test_nonsense_ends_the_connection(cluster: Cluster, wrong: str) -> None:
     """What a peer says is bounded before it is believed."""
     leader, _, away = left_behind(cluster)

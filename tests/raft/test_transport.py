@@ -224,7 +224,7 @@ async def test_a_clone_takes_no_session_from_the_node_itself(pair: Pair) -> None
     await other.start(clone)
     pair.transports.append(other)
     await clone.until(lambda: len(clone.refused) > 2)
-    assert "is this one a clone" in clone.refused[0]
+    assert "not a clone" in clone.refused[0]
     assert len(pair.listeners[1].opened) == 1
     assert not pair.listeners[1].closed
     await first.stop()

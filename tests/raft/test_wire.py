@@ -98,7 +98,7 @@ def test_a_flipped_bit_in_a_header_ends_the_connection() -> None:
 
 def test_what_is_no_message_is_refused() -> None:
     header = b"\xff\xff\xff\xff"
-    with pytest.raises(WireError, match="no PeerMessage"):
+    with pytest.raises(WireError, match="not a PeerMessage"):
         feed(Decoder(), wire.PREFIX.pack(len(header), 0, crc32c(header)) + header, [])
 
 

@@ -279,7 +279,7 @@ class LocalConsensus:
             await self.transfer_leadership(None, timeout_s)
             raise NotLeader(self.leader_id, self.leader_address, self.term)
         if node_id not in self.members:
-            raise MembershipRefused(f"{node_id} is no member")
+            raise MembershipRefused(f"{node_id} is not a member")
         return self._change({name: each for name, each in self.members.items() if name != node_id})
 
     async def set_member_address(self, node_id: str, peer_address: str, timeout_s: float) -> int:
