@@ -1,82 +1,60 @@
-"""One log on several nodes, by Raft: every node applies the same entries in the same order.
+"""Raft: every node applies the same entries in the same order. A § refers to the extended Raft paper.
 
-What it guarantees, given a majority of nodes and their disks
--------------------------------------------------------------
-- An entry that was acknowledged under the sync policy `always` is on the disks of a majority, the leader's
-  included. It is never lost, moved or replaced.
-- Every node applies the same entries in the same order, and none that could still be taken back.
-- A command has one honest outcome: committed, surely not applied, or unknown.
-- A node never votes twice in a term, nor with a directory that has forgotten what it confirmed.
-- No election replaces a leader that a majority hears; a node that was cut off comes back without one.
+Guarantees, given a majority of nodes and their disks
+-----------------------------------------------------
+- An entry acknowledged under the sync policy `always` is on the disks of a majority that includes the leader.
+  It is never lost, moved or replaced.
+- No node applies an entry that could still be truncated.
+- A command has exactly one outcome: committed, certainly not applied, or unknown.
+- A node never votes twice in a term, nor with a stale data directory.
+- No election replaces a leader that a majority can reach. A partitioned node rejoins without an election.
 
-It knows neither gRPC nor the meaning of the entries: the state machine is an argument (base/machine.py).
+The package knows neither gRPC nor what entries mean: the state machine is an argument (base/machine.py).
 
-How the parts fit
------------------
-    Consensus -- Replica --+-- Leader     what to send to each peer, and which replies count
-    (asyncio)              +-- Follower   which entries to take from a leader, and which to claim
-                           +-- Election, Voting, Transfer, Reads, MemberChanges, Proposer, Applier ...
-                           +-- Maintenance     seal, check, repair and drop files; the peers' confirmations
-                           |
-                         ReplicaContext             shared by every part:
-                           +-- Engine     pysyncobj, tamed: roles, terms, votes, check-quorum
-                           +-- RaftLog    the log as the engine sees it; HardState: term and vote on disk
-                           +-- Peers, Members, Durability, Alarms, Host ...
+Where each rule is
+------------------
+    term check (§5.1)                          replica.py      Replica._accepts
+    elect (§5.2, §5.4.1)                       engine.py       pysyncobj; election.py adds PreVote
+    propose (§5.3)                             proposals.py    Proposer.append
+    replicate (§5.3)                           leader.py       Leader.replicate, handle_append_reply
+                                               follower.py     Follower.handle_append_entries
+    log matching and truncation (§5.3)         log.py          RaftLog.check_append
+    commit, in the current term only (§5.4.2)  leader.py       Leader.advance_commit
+    a follower's commit index (Figure 2)       log.py          RaftLog.follow_commit
+    apply                                      applier.py      Applier.apply
+    majorities                                 quorum.py
+    fsync before acknowledging                 durability.py, syncer.py; hard_state.py for term and vote
+    membership changes (§6), one at a time     member_changes.py, membership.py
+    snapshots (§7)                             snapshot.py, snapshot_loader.py
+    linearizable reads (§8)                    read_index.py
+    leadership transfer                        transfer.py
 
-    consensus.py   the asyncio shell: loop, timer, threads, sockets; shell/ has its pieces
-    replica.py     puts the parts together: `tick`, `receive` and the workers' callbacks, on one thread
-    schedule.py    when a tick is due, and which parts it looks at
-    steady.py      the common case of one small command, without a tick: read it first
-    inbox.py       the table of messages; roster.py, handshake.py: work of several parts
-    maintenance/        work beside replication, most of it in the thread that seals
-    replication/   how entries, votes and snapshots go from node to node; decisions without I/O
-    context.py        the objects that every part shares
-    engine/        the only room that knows pysyncobj, and the engine's foundations
-    base/          errors, alarms, status, and the protocols of the host and the machine
-    network/       sessions between members, and the frame around their messages; it knows no replication
+Start with replica.py: it has one handler for each event, and takes clocks, network and threads as arguments.
+consensus.py drives it with asyncio, and is what a node calls. network/ has the sessions between members, and
+maintenance/ seals, checks, repairs and deletes files. A contract in pyproject.toml lists the layers.
 
-Imports point down in this list, by contracts in pyproject.toml. A node uses replicated_log.py.
+The order of disk operations
+----------------------------
+Each step is durable before the next. storage/__init__.py has the steps within them.
 
-The life of an entry
---------------------
-    propose    Proposer queues the command. If nothing is under way, or much waits, all that waits
-               becomes one entry
-    append     RaftLog computes header and chain and writes the entry to the segment, into the page cache
-    sync       Syncer begins an fdatasync in its thread, for everything that was written before
-    send       Leader sends the same buffers to each peer, within its window
-    admit      the follower checks the frames, cuts a conflicting tail, and writes the new entries
-    claim      it replies with its last durable entry, and again when its own sync has finished
-    count      Leader counts a claim only as far as the entries are durable here, too
-    commit     Leader moves the commit index over the entries that a majority holds, in this term
-    apply      Applier gives the entry to the state machine; the callers get their results. Peers hear of the
-               commit index with the next message
+    vote         term and vote -> any message that mentions them
+    append       a leader's term -> the first entry of that term
+    acknowledge  the entries up to an index -> a follower's acknowledgement, or the leader's counting them
+    commit       nothing: after a restart, the snapshot and the leader give the commit index
+    apply        the log up to an entry -> the offset indexes and snapshots that contain it
+    install      a snapshot and its segment -> the manifest that names them -> the reply to the leader
+    stale        the mark on this directory -> the exit of the process
 
-An entry of configuration holds from `append` on, and only a truncation takes it back. A read takes none of
-these steps: a majority confirms that the leader still leads, and its commit index then covers all that was
-acknowledged.
-
-The order of disk operations; each step is durable before the next
-------------------------------------------------------------------
-    vote       term and vote -> any message that speaks of them
-    append     a leader's term -> the first entry of that term
-    claim      the entries up to an index -> the follower's claim of it; its leader's own copy -> the count
-    commit     nothing: after a restart the state and the leader say how far the log is committed
-    apply      the log up to an entry -> views and states that contain it
-    install    a snapshot's state and segment -> the manifest that names them -> the claim that they are there
-    forgotten  the verdict on this directory -> the end of the process
-
-storage/__init__.py has the steps within each of them.
-
-Words
+Terms
 -----
-Leader, follower, candidate, term, commit and apply are Raft's. A learner gets every entry and has no vote. A
-session is one connection between two members. A claim is a follower's "my log is yours up to here". Durable
-means that fdatasync has returned. An entry is in flight between its append and its commit.
+A learner receives every entry and has no vote. A session is one connection between two members. Durable means
+that fdatasync has returned. An entry is in flight between its append and its commit. A tick is one pass over
+a replica's pending work.
 
 Left out on purpose
 -------------------
-- The engine's own raft_log, transport, snapshots and membership: docs/raft.md says why, hazard by hazard.
+- pysyncobj's journal, transport, snapshots and membership: docs/raft.md gives the reasons.
 - A persisted commit index: a node that lost its tail could commit new entries of its own.
-- Leases for reads: a round of messages costs little and rests on no clock.
-- Forwarding commands: a node that does not lead names the leader, and the caller goes there.
+- Leases for reads: a round of messages costs little, and depends on no clock.
+- Forwarding commands: a follower names the leader, and the caller goes there.
 """

@@ -16,11 +16,14 @@ from quorumlog.storage.sealable import Sealable
 ENTRIES_PER_TICK_MAX: Final = 64  # an entry may hold thousands of commands; the loop must not stall
 COMMANDS_PER_TICK_MAX: Final = 1024
 APPLY_S: Final = 0.02  # how long applying waits at most for the reply to the leader to go first
-REPAIR_LOOK_S: Final = 0.1  # how often an entry in a fenced segment is tried again
+REPAIR_LOOK_S: Final = 0.1  # how often to retry an entry in a quarantined segment
 
 
 class Applier:
-    """See the module. `waits_for_repair`: the next entry stands in a fenced segment."""
+    """Applies entries, and calls their proposers and the listeners.
+
+    `waits_for_repair` means that the next entry is in a quarantined segment.
+    """
 
     def __init__(
         self,
@@ -29,7 +32,7 @@ class Applier:
         seal: Callable[[Sealable], None],
         configured: Callable[[int], None],
     ) -> None:
-        """`seal` takes finished segments. `configured`: that entry holds a configuration, and was applied."""
+        """`seal` receives each finished segment, and `configured` the index of each membership entry."""
         self.on_applied: list[Callable[[], None]] = []
         self.on_replayed: Callable[[int], None] = lambda time_ms: None  # the log's time at this node's start
         self.waits_for_repair = False
@@ -48,7 +51,7 @@ class Applier:
 
     @property
     def is_behind(self) -> bool:
-        """Is there a committed entry to apply?"""
+        """Whether a committed entry is waiting to be applied."""
         return self._raft_log.applied_index < self._raft_log.commit_index
 
     def deadline(self) -> float:
@@ -56,13 +59,13 @@ class Applier:
         return self._apply_by if self.is_behind else math.inf
 
     def postpone(self) -> None:
-        """Let the reply to the leader go first."""
+        """Defer applying, so that the reply to the leader goes first."""
         self._apply_by = min(self._apply_by, self._clock() + APPLY_S)
 
     def apply(self, *, tells: bool = True) -> bool:
-        """Apply committed entries, within the bounds of a tick. True: there were some.
+        """Apply a bounded number of committed entries. Return whether there were any.
 
-        Without `tells`, the listeners hear of them with the next call that has it.
+        Without `tells`, the listeners are notified by a later call.
         """
         applied = commands = 0
         raft_log = self._raft_log
@@ -95,7 +98,7 @@ class Applier:
         except Damaged as error:
             if self._raft_log.log.is_sealed(index):
                 self.waits_for_repair = True
-                return None  # its file is fenced, and a peer has it: the repair wakes us
+                return None  # a peer has the file, and the repair requests a tick
             fail(error)
         self.waits_for_repair = False
         if frame.flags & layout.STARTS_SEGMENT and index != self._snapshot_loader.base:

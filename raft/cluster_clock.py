@@ -15,12 +15,12 @@ CHECK_S: Final = 0.1  # so long an agreement holds without another look at the v
 
 
 class ClusterClock:
-    """See the module. Every reply of a follower carries its wall clock.
+    """Derives the time from the wall clocks that followers report in their replies.
 
     - If a majority of the voters agrees, that is the time: this node's own clock, if it is one of them.
     - Otherwise the time continues from the last agreement, by the monotonic clock.
-    - Before any agreement, entries get the earliest clock that is not behind the log: the log's time does not
-      fall by itself, so a time that is ahead would last.
+    - Before any agreement, entries get the earliest clock that is not behind the log. The log's time never
+      falls by itself, so a time that is ahead would persist.
     """
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:

@@ -1,4 +1,4 @@
-"""RaftConfig: the settings that a replica starts with: its name, its peers, its times and its limits."""
+"""The settings of a replica: its id, peers, timeouts and limits."""
 
 from __future__ import annotations
 

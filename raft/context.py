@@ -1,10 +1,4 @@
-"""ReplicaContext: the objects that all parts of a replica share, instead of a dozen arguments each.
-
-It holds the objects that exist once per replica, below all parts: the configuration, the host, the log, the
-engine with its surroundings, the state machine and the peers. A part picks the ones it uses in its
-constructor. The other parts that it works with are arguments of their own, so a constructor still shows which
-parts work together.
-"""
+"""The objects that all parts of a replica share."""
 
 from __future__ import annotations
 
@@ -28,7 +22,10 @@ from quorumlog.storage.log import Log
 
 @dataclass(frozen=True, slots=True)
 class ReplicaContext:
-    """See the module."""
+    """Holds what exists once per replica, below all parts.
+
+    A part takes the ones that it needs. Other parts are separate arguments, so its constructor shows them.
+    """
 
     config: RaftConfig
     host: Host
@@ -43,11 +40,11 @@ class ReplicaContext:
     durability: Durability
     alarms: Alarms
     stages: Stages
-    wake: Callable[[], None]  # asks for a tick that looks at every part; host.wake: only at replication
+    wake: Callable[[], None]  # requests a full tick; host.wake requests one for replication only
 
     @property
     def lacks_files(self) -> bool:
-        """Is this a new node whose log begins later than the cluster's?"""
+        """Whether this is a new node that still lacks old segments or archive files."""
         is_new = self.members.is_learner(self.config.node_id)
         if not is_new:
             return False
@@ -55,7 +52,7 @@ class ReplicaContext:
 
     @property
     def lacks_archive_files(self) -> bool:
-        """Is this node still fetching archive files that the log names? Cheap enough for every reply."""
+        """Whether this node is still fetching archive files. It is cheap enough for each reply."""
         return bool(self.log.archive.missing) and self.log.archive.lacks_any
 
     @classmethod
@@ -69,7 +66,7 @@ class ReplicaContext:
         replica: EngineDelegate,
         wake: Callable[[], None],
     ) -> ReplicaContext:
-        """Restore the machine from the newest state, and begin there with the engine. Raises StateLost."""
+        """Restore the state machine from the newest snapshot, and start the engine. Raises StateLost."""
         members = Members(config.members)
         raft_log = RaftLog(log, members)
         snapshot_loader = SnapshotLoader(config.node_id, raft_log, machine)

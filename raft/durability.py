@@ -1,4 +1,4 @@
-"""Durability: under which sync policy this node acknowledges, and up to which entry its own copy counts."""
+"""The rule that an entry counts only when it is as durable as the sync policy requires."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from quorumlog.storage.log import Log
 
 
 class Durability:
-    """See the module. `leader_policy`: the policy that the leader sent last."""
+    """Decides how far this node's copy counts. `leader_policy` is the last one that a leader sent."""
 
     def __init__(self, log: Log, machine: Machine, engine: Engine) -> None:
         self.leader_policy: int = entry_pb2.SYNC_ALWAYS
-        self.wanted_index = 0  # old files can go once this entry is durable: it is synced under any policy
+        self.wanted_index = 0  # synced under any policy, so that old files can be deleted
         self._log = log
         self._machine = machine
         self._engine = engine

@@ -1,27 +1,12 @@
-"""Election: pre-votes. A node asks whether it can win an election before it raises its term.
+"""What quorumlog adds to pysyncobj's elections (§5.2): PreVote, vote filters and adaptive timeouts.
 
-A node whose deadline has passed asks every voter for its vote in the next term. Only with a majority of them
-does it let the engine stand. So a node that was cut off comes back with the term it left with, and a node
-that hears no other never disturbs those that hear each other.
+A node whose election timeout expires first asks all voters whether they would vote for it in the next term.
+It becomes a candidate only if a majority would. A partitioned node therefore never raises its term, and does
+not disrupt the others when it returns.
 
-A voter says yes if it would vote for the asker's log and has itself not heard a leader for STICKY times the
-shortest election timeout. Of two that ask at once the one with the better log goes first, then the lower id:
-the other steps back for a while instead of splitting the vote.
-
-Voting: which votes and requests for them reach the engine, and when this directory gets its vote.
-
-AdaptiveTimeout: how much longer than usual a node waits before it takes another one for gone.
-
-On a machine with too much to do every node is late: the leader with its heartbeats, the followers with
-reading them. An election then costs more work and helps no one. So each node measures how late the messages
-of the others are (its own stalls are part of that) and adds twice as much to its timeouts. The addition is
-bounded, and halves every HALF_LIFE_S. A session that ends is another matter: it starts an election as soon as
-ever.
-
-HardStateReserve: makes sure that a new term and a vote can be saved, before the engine hears of them.
-
-HardState writes them on the loop. On a full disk the process would end, and on a disk that hangs it could not
-even answer any more.
+A voter grants a PreVote if the sender's log is up to date (§5.4.1), and it has not heard from a leader for
+STICKY times the minimum election timeout. If two nodes ask at once, the one with the better log, or else the
+lower id, goes first. This avoids split votes.
 """
 
 from __future__ import annotations
@@ -43,7 +28,7 @@ from quorumlog.storage.errors import NoSpace
 logger = logging.getLogger(__name__)
 
 STICKY: Final = 0.7  # heartbeats reach voters at different moments: the first that misses them must not wait
-# A leader whose session has ended is probably gone. Asking early does no harm: a voter that hears it says no.
+# A leader whose session has ended is probably gone. An early PreVote is harmless: its voters refuse.
 LOST_S: Final = (0.02, 0.12)
 # A node that has just started or reconnected assumes there is no leader if it hears none within this time.
 FOUND_S: Final = (0.05, 0.15)
@@ -55,12 +40,12 @@ RETRY: Final = 0.5  # of an election timeout: how soon to ask again after a refu
 
 
 class Election:
-    """The pre-votes that this node asks for and gives. `asking`: the term that it asks for, or 0."""
+    """Requests and grants PreVotes. `asking` is the term of this node's request, or 0."""
 
     def __init__(
         self, context: ReplicaContext, may_save: Callable[[], bool], defers: Callable[[], bool]
     ) -> None:
-        """`may_save`: could this node save the vote that a yes promises?
+        """`may_save` says whether this node could persist the vote that a PreVote promises.
 
         `defers` says whether other voters should still get the chance to win first.
         """
@@ -83,22 +68,22 @@ class Election:
 
     @property
     def hears_leader(self) -> bool:
-        """Has this node heard the leader so lately that an election would only disturb?"""
+        """Whether the leader was heard so recently that an election would only disrupt it."""
         return self._clock() - self._heard_leader_at < self._sticky_s + self._engine.extension_s
 
     def heard_leader(self, now: float) -> None:
-        """A message of this term's leader came."""
+        """Record a message from the current leader."""
         self._heard_leader_at = now
         self._recheck_at = None
         self.asking = 0
 
     def lost_leader(self) -> None:
-        """The session with the leader has ended."""
+        """Shorten the timeout, because the session with the leader has closed."""
         self._heard_leader_at = -math.inf
         self._engine.hasten_election(*LOST_S)
 
     def majority_found(self) -> None:
-        """There are sessions with a majority: if it has a leader, that one speaks at once."""
+        """Shorten the timeout after reaching a majority: its leader, if any, sends a message at once."""
         if self._heard_leader_at == -math.inf and not self._engine.is_leader:
             self._engine.hasten_election(*FOUND_S)
 
@@ -107,13 +92,13 @@ class Election:
         return self._engine.election_deadline()
 
     def tick(self, now: float) -> None:
-        """Ask all voters, unless the leader may have been heard."""
+        """Send a PreVote to all voters, unless a message from the leader may still be unread."""
         if not self.rechecks(now) and (request := self.begin()) is not None:
             for peer_id in sorted(self._members.current.voters - {self._node_id}):
                 self._network.send(peer_id, PeerMessage(term=self._engine.term, pre_vote=request))
 
     def rechecks(self, now: float) -> bool:
-        """May the leader have sent something that is not read here yet? Not if its session has ended."""
+        """Return whether to wait RECHECK_S for unread messages. There are none after a closed session."""
         if self._heard_leader_at == -math.inf:
             return False
         until, self._recheck_at = self._recheck_at, None
@@ -124,9 +109,9 @@ class Election:
         return True
 
     def begin(self) -> PreVote | None:
-        """The deadline has passed: return the request for all other voters; None: there is none to send.
+        """Start a PreVote. Return the request for the other voters, or None if there is none to send.
 
-        Callers do not hear of the old leader any longer: this node may not know the next one for a while.
+        The old leader is forgotten, so that callers are no longer sent to it.
         """
         self._engine.postpone_election(RETRY)
         self._engine.forget_leader()
@@ -141,11 +126,11 @@ class Election:
         return PreVote(next_term=self.asking, last_log_index=last_index, last_log_term=last_term)
 
     def on_request(self, peer_id: str, session: int, request: PreVote) -> None:
-        """Take a peer's request; the next tick answers it."""
+        """Queue a peer's PreVote for the next tick."""
         self._requests.append((peer_id, session, request))
 
     def answer_requests(self) -> None:
-        """With each tick: a heartbeat that came with a request, by another session, has been read by then."""
+        """Reply to the queued PreVotes. Heartbeats that arrived with them have been read by now."""
         requests, self._requests = self._requests, []
         if requests and not self._may_save():
             return
@@ -155,7 +140,7 @@ class Election:
                 self._network.send(peer_id, PeerMessage(term=self._engine.term, pre_vote_reply=reply))
 
     def answer(self, peer_id: str, request: PreVote) -> PreVoteReply:
-        """Would this node vote for the peer?"""
+        """Return whether this node would vote for the peer."""
         granted = self._would_vote_for(peer_id, request)
         if granted:
             self.asking = 0
@@ -163,7 +148,7 @@ class Election:
         return PreVoteReply(next_term=request.next_term, granted=granted)
 
     def on_reply(self, peer_id: str, reply: PreVoteReply) -> None:
-        """Take a reply; with a majority the engine stands at its next tick."""
+        """Count a reply. With a majority, the engine campaigns at its next tick."""
         if not reply.granted or not self.asking or reply.next_term != self.asking:
             return
         if self._engine.term + 1 != self.asking or self._engine.is_leader:
@@ -196,16 +181,16 @@ class Election:
         return peer_id < self._node_id
 
 
-POLL_S: Final = 0.05  # how often a directory that does not vote looks whether it does now
+POLL_S: Final = 0.05  # how often a non-voting directory checks whether it may vote
 
 
 class Voting:
-    """See the module. The time that it waits for is that of the directory's own vote."""
+    """Filters the votes and vote requests that reach the engine, and grants this directory its vote."""
 
     def __init__(
         self, context: ReplicaContext, election: Election, transfer: Transfer, may_save: Callable[[int], bool]
     ) -> None:
-        """`may_save`: is there room on the disk for so many terms and votes?"""
+        """`may_save` says whether the disk can take that many saves of term and vote."""
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._peers = context.peers
@@ -219,7 +204,7 @@ class Voting:
         self._poll_at = 0.0
 
     def on_request(self, peer_id: str, term: int, request: RequestVote) -> None:
-        """Take a candidate's request, unless this node hears a leader that does not hand over."""
+        """Pass on RequestVote, unless the leader is alive and not transferring leadership (§6)."""
         if not self._hard_state.voter:
             return
         if term > self._engine.term and not request.transfer and self._election.hears_leader:
@@ -228,7 +213,7 @@ class Voting:
         self._engine.deliver(peer_id, {"type": "request_vote", "term": term, **last})
 
     def on_vote(self, peer_id: str, term: int) -> None:
-        """Take a vote. The engine counts them and does not ask whose: each peer's reaches it once."""
+        """Pass on a vote, once per peer and term: the engine counts votes without checking their senders."""
         if (term, peer_id) in self._votes or not self._peers.may_elect(peer_id):
             return
         self._votes = {vote for vote in self._votes if vote[0] == term} | {(term, peer_id)}
@@ -248,16 +233,16 @@ class Voting:
             self._network.send(peer_id, PeerMessage(term=term, vote=Vote()))
 
     def deadline(self) -> float:
-        """Return when to look whether this directory votes now."""
+        """Return when to check whether this directory may vote now."""
         return math.inf if self._hard_state.voter else self._poll_at
 
     def tick(self, now: float) -> None:
-        """Look."""
+        """Check whether this directory may vote now."""
         self._poll_at = now + POLL_S
         self.become_voter()
 
     def become_voter(self) -> None:
-        """Give this directory its vote, if the log or a new cluster says so (engine/membership.py)."""
+        """Make this directory a voter if the rules in membership.py allow it."""
         if self._snapshot_loader.is_lost:
             return
         if not self._hard_state.voter and not self._may_save(1):
@@ -268,12 +253,17 @@ class Voting:
 
 LATE_S: Final = 0.05  # less is ordinary, and covered by the timeouts as they are
 HALF_LIFE_S: Final = 5.0
-ALARM_S: Final = 0.2  # of patience: a heartbeat was as late as the next one is apart from it
+ALARM_S: Final = 0.2  # of extension: a heartbeat was a whole interval late
 TIMEOUTS_MAX: Final = 2  # election timeouts become longer by at most so many of the longest one
 
 
 class AdaptiveTimeout:
-    """See the module. It compares moments of one session and one leadership only."""
+    """Extends the election timeouts while messages arrive late.
+
+    On an overloaded machine all nodes are late, and an election only adds load. So each node measures the
+    delay of its peers' messages, including its own stalls, and adds twice that to its timeouts. The extension
+    is bounded, and halves every HALF_LIFE_S. A closed session still starts an election at once.
+    """
 
     def __init__(self, context: ReplicaContext) -> None:
         self._engine = context.engine
@@ -291,7 +281,7 @@ class AdaptiveTimeout:
         return float(self._peak_s * 0.5 ** ((now - self._peak_at) / HALF_LIFE_S))
 
     def heard(self, peer_id: str, now: float) -> None:
-        """A message has come of those that come at least with each heartbeat."""
+        """Record a message of a kind that arrives at least once per heartbeat."""
         late_s = now - self._heard_at.get(peer_id, now) - self._heartbeat_s
         self._heard_at[peer_id] = now
         if late_s > LATE_S and 2 * late_s > self.at(now):
@@ -304,19 +294,19 @@ class AdaptiveTimeout:
                 )
 
     def forget(self, peer_id: str) -> None:
-        """The peer's session has begun or ended."""
+        """Discard a peer's last arrival time, when its session opens or closes."""
         self._heard_at.pop(peer_id, None)
 
     def forget_all(self) -> None:
-        """The leadership has changed: other pairs of nodes talk from now on."""
+        """Discard all arrival times, when the leader changes."""
         self._heard_at.clear()
 
     def deadline(self) -> float:
-        """Return when to wait less."""
+        """Return when to reduce the extension."""
         return self._peak_at + HALF_LIFE_S if self._peak_s else math.inf
 
     def tick(self, now: float) -> None:
-        """Wait less, as time has passed."""
+        """Reduce the extension."""
         self._peak_s, self._peak_at = self.at(now), now
         if self._peak_s < ALARM_S:
             self._alarms.lower(Alarm.OVERLOADED, "messages arrive on time again")
@@ -325,11 +315,14 @@ class AdaptiveTimeout:
         self._engine.extend_timeouts(self._peak_s)
 
 
-PREPARE_S: Final = 1.0  # how often the node looks for room, while there is none
+PREPARE_S: Final = 1.0  # how often to retry while the disk is full
 
 
 class HardStateReserve:
-    """See the module."""
+    """Makes sure that a new term and a vote can be saved, before the engine sees them.
+
+    HardState writes on the event loop. A full disk would end the process, and a hung one would block it.
+    """
 
     def __init__(self, context: ReplicaContext, leader: Leader, would_block: Callable[[], bool]) -> None:
         """`would_block` says whether the event loop must not wait for the disk now."""
@@ -340,7 +333,7 @@ class HardStateReserve:
         self._prepare_at = 0.0
 
     def has(self, saves: int = SPARES) -> bool:
-        """Can a term or a vote be saved so many times now?"""
+        """Return whether a term or a vote can be saved that many times now."""
         if self._would_block():
             return False
         try:
@@ -351,12 +344,10 @@ class HardStateReserve:
         return True
 
     def deadline(self) -> float:
-        """Return when to look for room. Not while leading others: it syncs on the loop, and a slow disk would
-        cost heartbeats.
-        """
+        """Return when to refill the reserve. A leader does not: its fsyncs would delay heartbeats."""
         return math.inf if self._leader.leads_others or self._hard_state.is_prepared else self._prepare_at
 
     def tick(self, now: float) -> None:
-        """Look for room."""
+        """Refill the reserve."""
         self._prepare_at = now + PREPARE_S
         self.has()

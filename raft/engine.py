@@ -1,30 +1,29 @@
-"""Engine: pysyncobj, tamed. Only this file imports it, and it names every internal that it touches.
+"""The adapter for pysyncobj, which elects the leader. No other file imports it.
 
-pysyncobj 0.3.17 keeps the election state machine, terms, votes and check-quorum. It is never given an entry
-or an acknowledgement. `Engine` replaces the rest (docs/raft.md gives the reasons):
+pysyncobj 0.3.17 keeps roles, terms and votes (§5.2, §5.4.1), and deposes a leader that has lost its majority
+(check-quorum). It never receives an entry or an acknowledgement. docs/raft.md explains these overrides:
 
-    override                        instead
+    method                          replacement
     __getEntries                    nothing, so it commits nothing: Leader.advance_commit has the commit rule
-    __sendAppendEntries             nothing: each tick of the replica sends what its progress allows
-    __onBecomeLeader                the same, but a follower again if the disk has no room for its first entry
-    __applyLogEntries               the replica applies, bounded per tick
-    __deleteEntriesFrom             never: admission truncates a conflict before delivery
-    __doApplyCommand, __parseChangeClusterRequest, __loadDumpFile    never: they unpickle
-    __tryLogCompaction              nothing: the log is its own snapshot
-    _checkCommandsToApply           nothing: `append` writes to the journal, and no command waits
-    __generateRaftTimeout           the same, and longer while messages are late
-    __connectedToAnyone             it asks before every candidacy: yes if pre-vote or a transfer wants one
+    __sendAppendEntries             nothing: Leader.replicate sends
+    __applyLogEntries               nothing: Applier.apply applies
+    __onBecomeLeader                the same, but it steps down if the disk has no space for the no-op
+    __deleteEntriesFrom             never called: RaftLog truncates
+    __doApplyCommand, __parseChangeClusterRequest, __loadDumpFile    never called: they unpickle
+    __tryLogCompaction              nothing: retention deletes segments
+    _checkCommandsToApply           nothing: no command enters its queue
+    __generateRaftTimeout           the same, plus the extension of AdaptiveTimeout
+    __connectedToAnyone             asked before each candidacy: true only after a PreVote or a transfer
 
-    module-level name               instead
-    createJournal                   ours, found by conf.journalFile
-    createPoller                    nothing to poll: the event loop is not its business
-    PIPE_NOTIFIER_ENABLED           False: no pipe, no wake-up system call
-    monotonicTime                   time.monotonic, as everywhere here. Its own clock is the raw one: in a
-                                    month they drift apart by minutes, and elections would come early or late
-    monotonicTime, random           of the simulation, if one runs (`install_time`)
+    module-level name               replacement
+    createJournal                   _Journal, found by conf.journalFile
+    createPoller                    a poller without sockets
+    PIPE_NOTIFIER_ENABLED           False: no pipe, and no system call to wake it
+    monotonicTime                   time.monotonic. Its own raw clock drifts from that by minutes in a month
+    monotonicTime, random           the simulation's, if one runs (`install_time`)
 
-These names are replaced in a private copy of the module, because the application may use pysyncobj too.
-`CONTRACT` lists every internal that this file reads, writes, calls or replaces; a test asserts each one.
+The names are replaced in a private copy of the module, because the application may use pysyncobj too.
+`CONTRACT` lists every internal that this file reads, writes, calls or replaces; a test checks each one.
 """
 
 from __future__ import annotations
@@ -94,10 +93,10 @@ class EngineDelegate(Protocol):
     """The engine's view of the replica that owns it."""
 
     def engine_sends(self, peer_id: str, message: dict[str, Any]) -> None:
-        """The engine has something to say to a peer."""
+        """Send one of the engine's messages to a peer."""
 
     def engine_found_disk_full(self, error: NoSpace) -> None:
-        """An entry of this node's own could not be written."""
+        """Report that a new leader's no-op could not be written."""
 
 
 class PeerNode(int, Node):  # type: ignore[misc]
@@ -208,14 +207,9 @@ def install_time(monotonic: Callable[[], float], random: Any) -> None:
 
 
 class Engine(SyncObj):  # type: ignore[misc]
-    """The engine of one node, tamed.
+    """One node's role, term and vote, and its election timer.
 
-    - Raft's first entry has index 1 here; the journal shows a stub before it.
-    - `deliver` takes votes and heartbeats, never entries.
-    - No command is ever forwarded by the engine, and none is queued while this node does not lead.
-    - `leads`: is this node the leader of its term?
-    - `is_leader_ready`: does it lead, and has it applied its own first entry? Then it knows all that was
-      acknowledged.
+    `deliver` accepts votes and heartbeats, never entries.
     """
 
     # The term is read many times per entry, so it lives in a plain attribute.
@@ -281,18 +275,18 @@ class Engine(SyncObj):  # type: ignore[misc]
 
     @property
     def is_sole_voter(self) -> bool:
-        """Is there no other voter?"""
+        """Whether there is no other voter."""
         return not self._SyncObj__otherNodes
 
     def election_deadline(self) -> float:
-        """When to ask for an election, if no leader is heard before; inf: this node leads, or will stand."""
+        """Return when to start a PreVote; infinite while this node leads or is about to campaign."""
         if self.is_leader or self._may_campaign:
             return math.inf
         return float(self._SyncObj__raftElectionDeadline)
 
     @property
     def wants_to_campaign(self) -> bool:
-        """Will the engine stand at its next tick?"""
+        """Whether the engine becomes a candidate at its next tick."""
         return self._may_campaign and not self.is_leader
 
     # Calls by the replica -------------------------------------------------------------------------
@@ -309,7 +303,7 @@ class Engine(SyncObj):  # type: ignore[misc]
             self._SyncObj__raftElectionDeadline = now + self._timeout_s + self._extension_s
 
     def heard_follower(self, peer_id: str, now: float) -> None:
-        """A voter has replied in this term: that feeds check-quorum."""
+        """Record a voter's reply in this term, for check-quorum."""
         self._SyncObj__lastResponseTime[self._peers[peer_id]] = now
 
     def set_voters(self, peer_ids: Iterable[str]) -> None:
@@ -336,33 +330,33 @@ class Engine(SyncObj):  # type: ignore[misc]
         self.doTick()
 
     def postpone_election(self, part: float = 1.0) -> None:
-        """Look again whether there is a leader, after that part of a (random) election timeout."""
+        """Restart the election timer with that fraction of a random timeout."""
         self._may_campaign = False
         delay = part * super()._SyncObj__generateRaftTimeout()
         self._SyncObj__raftElectionDeadline = syncobj_module.monotonicTime() + delay
 
     def set_election_deadline(self, moment: float) -> None:
-        """Look at that moment whether there is a leader."""
+        """Set the election timer."""
         self._SyncObj__raftElectionDeadline = moment
 
     @property
     def extension_s(self) -> float:
-        """How much longer than usual it waits; see `extend_timeouts`."""
+        """The seconds that AdaptiveTimeout adds to the timeouts."""
         return self._extension_s
 
     def extend_timeouts(self, extension_s: float) -> None:
-        """Wait so much longer from now on: for the leader, or for the replies of followers."""
+        """Add `extension_s` to the election timeout and the check-quorum timeout."""
         self._extension_s = extension_s
         self._SyncObj__conf.leaderFallbackTimeout = self._check_quorum_s + extension_s
 
     def discount_stall(self, late_s: float) -> None:
-        """This leader did not run for `late_s`: it has yet to read its followers' replies of that time."""
+        """Exclude a stall of this leader from its followers' silence: their replies are unread."""
         now, answered_at = syncobj_module.monotonicTime(), self._SyncObj__lastResponseTime
         for node, moment in answered_at.items():
             answered_at[node] = min(moment + late_s, now)
 
     def hasten_election(self, low_s: float, high_s: float) -> None:
-        """Look whether there is a leader within so many seconds, at the latest."""
+        """Let the election timer expire after a random time in that range, at the latest."""
         soon = syncobj_module.monotonicTime() + syncobj_module.random.uniform(low_s, high_s)
         self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, soon)
 
@@ -372,12 +366,12 @@ class Engine(SyncObj):  # type: ignore[misc]
         self.forget_leader()
 
     def forget_leader(self) -> None:
-        """Name no leader any more; its next message in this term brings it back."""
+        """Forget the leader, until its next message in this term."""
         assert not self.is_leader
         self._SyncObj__raftLeader = None
 
     def deliver(self, peer_id: str, message: dict[str, Any]) -> None:
-        """Hand over an admitted message."""
+        """Pass a checked message to pysyncobj."""
         assert message["type"] in DELIVERABLE, message["type"]
         assert "prevLogIdx" not in message
         if message["type"] in ("append_entries", "request_vote"):
@@ -385,13 +379,13 @@ class Engine(SyncObj):  # type: ignore[misc]
         self._SyncObj__onMessageReceived(self._peer(peer_id), message)
 
     def adopt_term(self, term: int, peer_id: str) -> None:
-        """Raise the term without a vote: a request that cannot be granted does just that."""
+        """Raise the term without voting, by delivering a vote request that cannot be granted."""
         self.deliver(
             peer_id, {"type": "request_vote", "term": term, "last_log_index": 0, "last_log_term": -1}
         )
 
     def _peer(self, name: str) -> PeerNode:
-        """One object per name, for good: the engine's tables are keyed by it."""
+        """Return the node object for a name. It never changes, since pysyncobj's tables are keyed by it."""
         if name not in self._peers:
             self._peers[name] = PeerNode(name, len(self._peers) + 1)
         return self._peers[name]
@@ -403,7 +397,7 @@ class Engine(SyncObj):  # type: ignore[misc]
     # Overrides -------------------------------------------------------------------------------
 
     def _checkCommandsToApply(self) -> None:
-        """With each of its ticks. No command waits: see `append`."""
+        """Do nothing: no command enters pysyncobj's queue."""
 
     def _SyncObj__getEntries(
         self, fromIDx: int | None, count: int | None = None, maxSizeBytes: int | None = None
@@ -425,7 +419,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         return False
 
     def _SyncObj__deleteEntriesFrom(self, fromIDx: int) -> None:
-        raise AssertionError(f"the engine wants to truncate from {fromIDx}: admission should have done it")
+        raise AssertionError(f"the engine wants to truncate from {fromIDx}: only RaftLog may")
 
     def _SyncObj__doApplyCommand(self, command: Any) -> None:
         raise AssertionError("the engine wants to apply: that is the replica's")

@@ -1,12 +1,4 @@
-"""Ticker: calls a replica's tick, at once if it is woken and else by the replica's deadline.
-
-ThreadWorker: a thread for work that may block. An executor's futures cost more than the hand-over.
-
-LoopWatch: measures how late the event loop wakes, and raises an alarm when it stands still.
-
-Everything in a node waits for its loop: heartbeats, replies, requests. A late loop has one of two reasons:
-the processor was given to others, or something held the loop, such as a disk that a system call waits for.
-"""
+"""What a replica needs from asyncio: a timer, worker threads, and a measure of the event loop's delay."""
 
 from __future__ import annotations
 
@@ -27,9 +19,9 @@ TIMER_S: Final = 0.001  # the resolution of a loop's timers
 
 
 class Ticker:
-    """There is one timer, and each call may bring it forward.
+    """Calls a function at the earliest requested time, with a single timer.
 
-    - `is_scheduled`: the tick comes with the loop's next turn.
+    `is_scheduled` means that the call comes in the loop's next iteration.
     """
 
     def __init__(self, tick: Callable[[], object]) -> None:
@@ -52,7 +44,7 @@ class Ticker:
             self._loop.call_soon_threadsafe(self.wake)
 
     def arm(self, deadline: float) -> None:
-        """Tick by `deadline`. A timer that comes before it stays: its tick arms the next one."""
+        """Tick by `deadline`. An earlier timer is kept: its tick arms the next one."""
         if deadline >= self._timer_at or self.is_stopped:
             return
         now = time.monotonic()
@@ -67,7 +59,7 @@ class Ticker:
         self._timer = self._loop.call_later(delay_s, self._on_timer)
 
     def stop(self) -> None:
-        """Tick no more."""
+        """Cancel the timer for good."""
         self.is_stopped = True
         if self._timer is not None:
             self._timer.cancel()
@@ -86,7 +78,10 @@ _Work = tuple[Callable[[], None], Callable[[BaseException | None], object]]
 
 
 class ThreadWorker:
-    """base/host.py's Worker. `guard` runs, on the loop's thread, what follows each piece of work."""
+    """A thread for blocking work; an executor's futures would cost more than the thread switch.
+
+    `guard` runs each job's callback on the event loop.
+    """
 
     def __init__(self, name: str, guard: Callable[[Callable[[], object]], object]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -142,7 +137,10 @@ class RaisesAlarms(Protocol):
 
 
 class LoopWatch:
-    """See the module. It costs a timer every POLL_S, between `start` and `stop`."""
+    """Measures how late the event loop wakes, and raises an alarm if it was blocked.
+
+    The cause is either CPU starvation or a blocking call, such as a write to a hung disk.
+    """
 
     def __init__(self, alarms: RaisesAlarms, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self.histogram = Histogram()  # of how late it woke
@@ -156,7 +154,7 @@ class LoopWatch:
         self._poll_at(self._loop.time() + POLL_S)
 
     def stop(self) -> None:
-        """Measure no more."""
+        """Stop measuring."""
         if self._timer is not None:
             self._timer.cancel()
 

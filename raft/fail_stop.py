@@ -1,4 +1,4 @@
-"""FailStop: runs pieces of a replica. An exception that escapes is a bug or a broken disk: the process ends."""
+"""Ends the process when an exception escapes a replica, since that means a bug or a failed disk."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ logger = logging.getLogger(__name__)
 
 
 class FailStop:
-    """See the module.
+    """Runs calls into the replica, and maps their exceptions to exit codes.
 
-    - `why_failed`: the reason for the failure; None: there is none. `fatal` returns if the process is not
-      ours to end; then nothing runs any more: the node writes, syncs, acknowledges and says nothing.
+    `why_failed` is None until one fails. In an embedded log `fatal` returns; no further call runs then, so
+    the node writes, syncs, acknowledges and sends nothing.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class FailStop:
         self._fatal = fatal or _exit
 
     def run(self, work: Callable[[], object]) -> object:
-        """Run a piece, and return its result. Only a peer's bad bytes may escape it."""
+        """Run a call, and return its result. Only BadFrame, which a peer causes, is passed on."""
         if self.why_failed is not None:
             return None
         try:

@@ -18,7 +18,7 @@ _OTHER_CLUSTER: Final = (
 
 
 class Handshake:
-    """See the module."""
+    """Checks a peer's identity against this node's log, membership and history."""
 
     def __init__(self, context: ReplicaContext, exchange: ConfirmationExchange) -> None:
         self._context = context
@@ -41,14 +41,14 @@ class Handshake:
         )
 
     def why_not_voting(self) -> str | None:
-        """Why this node's votes and copies do not count; None: they do."""
+        """Return why this node does not count towards majorities; None if it does."""
         context = self._context
         if context.snapshot_loader.is_lost:
             return WHY_NOT_VOTING
         return context.peers.why_not_voting(context.raft_log)
 
     def why_refuse(self, peer_id: str, identity: PeerIdentity) -> str | None:
-        """Why that peer can have no session; None: it can."""
+        """Return why that peer may not have a session; None if it may."""
         context = self._context
         if identity.term == 0 and peer_id in context.members.current.members:
             self._seen_empty[peer_id] = identity.directory_id
@@ -93,9 +93,9 @@ class Handshake:
         return machine.origin
 
     def _has_other_log(self, peer_id: str, identity: PeerIdentity) -> bool:
-        """Does the peer's log begin in another way than ours is known to? Replication would erase one.
+        """Return whether the peer's log has another origin than ours. Replication would erase one.
 
-        A voter's may: a new cluster's first leader can fail before its first configuration is committed.
+        A voter's may differ: a new cluster's first leader can fail before its first membership is committed.
         """
         machine, theirs = self._context.machine, identity.logged_birth_id
         member = self._context.members.current.members.get(peer_id)
@@ -122,10 +122,10 @@ class Handshake:
         return identity.is_voter and not (identity.logged_birth_id and self._logged_birth_id())
 
     def why_stale(self, identity: PeerIdentity) -> str | None:
-        """Why a peer knows less than its directory once confirmed, by its Hello; None: it does not."""
+        """Return why a peer's Hello shows that its directory is stale; None if it does not."""
         return self._exchange.why_stale(identity)
 
     def forget(self, peer_id: str, reason: str) -> NoReturn:
-        """A peer knows that this directory has forgotten: end, and never take part with it again."""
+        """Mark this directory as stale, because a peer says so, and exit."""
         self._context.hard_state.forget()
         raise Fatal(EXIT_DAMAGED, f"{peer_id} refuses this node: {reason}")

@@ -12,10 +12,10 @@
     ..  4  u32 masked crc32c of all before
 
 Version 2 had no directory id; version 1 no voter byte either, and all of its writers voted. A directory has
-the file from its beginning: a missing file, or one of another directory, is damage.
+the file from its beginning: a missing file, or one of another directory, counts as corruption.
 
-A directory that has forgotten knows less than it once confirmed to a peer (maintenance/confirmations.py). No node
-opens it again, even if no peer that knows better is there.
+A stale directory lacks something that it confirmed to a peer (maintenance/confirmations.py). No node
+opens it again, even if that peer is offline.
 
 Each save replaces the whole file: temporary file, fsync, rename, directory fsync. That happens on the loop,
 since it is rare (about 0.8 ms per election) and no message may go out before. If the file cannot be read the
@@ -152,21 +152,20 @@ class HardState:
             self.term, self.vote = term, vote
 
     def become_voter(self) -> None:
-        """This directory's votes and copies count from now on. Raises NoSpace, SyncFailed."""
+        """Persist that this directory may vote. Raises NoSpace or SyncFailed."""
         if not self.voter:
             self._write(self.term, self.vote, True)
             self.voter = True
 
     def adopt(self, directory_id: bytes) -> None:
-        """Belong to another directory from now on. Raises NoSpace, SyncFailed."""
+        """Persist a new directory id. Raises NoSpace or SyncFailed."""
         self._directory_id = directory_id
         self._write(self.term, self.vote, self.voter)
 
     def begin_life(self, drawn: int) -> None:
-        """Give the process that starts an incarnation of its own; `drawn` are 32 random bits. Raises
-        SyncFailed.
+        """Give a starting process a new incarnation, from 32 random bits. Raises SyncFailed.
 
-        On a disk without any room it keeps that of the one before, and its peers cannot tell them apart.
+        On a completely full disk it keeps the previous one, and peers cannot tell the two processes apart.
         """
         before, self.incarnation = self.incarnation, ((self.incarnation >> 32) + 1 << 32) | drawn
         try:
@@ -179,7 +178,7 @@ class HardState:
             self.incarnation = before
 
     def forget(self) -> None:
-        """A peer knows that this directory has forgotten: never open it again. Raises SyncFailed."""
+        """Mark this directory as stale, so that it is never opened again. Raises SyncFailed."""
         try:
             self._write(self.term, self.vote, self.voter, forgotten=True)
         except NoSpace as error:
@@ -188,13 +187,13 @@ class HardState:
 
     @property
     def is_prepared(self) -> bool:
-        """Can a new term and a vote in it be saved, however full the disk is?"""
+        """Whether a new term and a vote can be saved even on a full disk."""
         return len(self._ready) == SPARES
 
     def prepare(self, needed: int = SPARES) -> None:
-        """Make sure of room for `needed` saves; if there is too little, make all of it.
+        """Reserve space for at least `needed` saves, by creating all missing spare files.
 
-        Raises NoSpace: then nothing may be begun that needs them. Raises SyncFailed.
+        Raises NoSpace, after which nothing may begin that needs those saves, or SyncFailed.
         """
         if len(self._ready) >= needed:
             return  # at once: elections wait for this

@@ -1,7 +1,7 @@
-"""Leader: what to send to each peer and when, and which of the replies count towards a commit.
+"""The leader's side of log replication (Raft §5.3): send entries, record replies, and commit.
 
-A peer's MATCHED counts only for entries that are durable here too. So every majority holds its entries on
-disk, this node's copy included.
+A peer's acknowledgement counts only for entries that are durable here too, so every majority includes the
+leader's disk.
 """
 
 from __future__ import annotations
@@ -40,11 +40,10 @@ _REPLICATE: Final = State.REPLICATE
 
 @checked
 class Leader:
-    """The leader's half of a replica. `progress` is empty while this node does not lead.
+    """Tracks each peer's progress. `progress` is empty while this node does not lead.
 
-    - Progress starts over with each leadership, so nothing that a peer said in an older term ever counts.
-    - No peer counts for an entry that this log lacks, nor for more than it holds itself.
-    - Entries are on the disks of a majority only if they are committed.
+    - Progress is reset in each term, so a reply from an older term never counts.
+    - No peer counts for an entry that this log lacks, or for more than it has acknowledged.
     """
 
     def __init__(self, context: ReplicaContext) -> None:
@@ -89,11 +88,11 @@ class Leader:
 
     @property
     def leads_others(self) -> bool:
-        """Does this node lead, and is there another member?"""
+        """Whether this node leads, and there is another member."""
         return self._engine.is_leader and bool(self.progress)
 
     def start(self, peer_ids: Iterable[str]) -> None:
-        """The engine has just appended the first entry of a new leadership."""
+        """Begin a leadership. The engine has just appended its no-op."""
         self._started_at, self.heartbeat_at = self._clock(), 0.0
         self._stages.reset()
         before = self._engine.no_op_index - 1
@@ -101,7 +100,7 @@ class Leader:
         self.progress = {peer_id: Progress(before) for peer_id in peer_ids}
 
     def set_peers(self, peer_ids: Collection[str]) -> None:
-        """The members have changed. Learners are sent entries as voters are."""
+        """Follow a membership change. Learners receive entries as voters do."""
         for peer_id in set(self.progress) - set(peer_ids):
             del self.progress[peer_id]
             self._catch_up.forget(peer_id)
@@ -122,17 +121,17 @@ class Leader:
         else:  # from entry 1 it would seem to have nothing, and to need a state
             self.progress[peer_id] = Progress(self._raft_log.last_index)
 
-    # Who holds what --------------------------------------------------------------------------
+    # The peers' progress ---------------------------------------------------------------------
 
     def counts(self, peer_id: str) -> bool:
-        """Is this peer a voter, by the directory of its session too?"""
+        """Return whether a peer is a voter, and its session comes from that voter's directory."""
         progress = self.progress.get(peer_id)
         return progress is not None and self._peers.count(
             peer_id, progress.voter, self._raft_log.commit_index
         )
 
     def index_in_step(self, index: int) -> int:
-        """Return the last entry up to `index` that every peer holds to which entries stream now."""
+        """Return the last entry up to `index` that all peers in the state REPLICATE hold."""
         streaming = (
             each.match
             for peer_id, each in self.progress.items()
@@ -142,16 +141,16 @@ class Leader:
 
     @property
     def next_round(self) -> int:
-        """Number of the next message: a peer that echoes this or a later one has answered after now."""
+        """The number of the next message. A reply that echoes it, or a later one, was sent after now."""
         return self._round + 1
 
     def furthest(self) -> str | None:
-        """Return the connected voter that holds most of this log."""
+        """Return the connected voter with the most entries."""
         known = [(progress.match, name) for name, progress in self.progress.items() if self.counts(name)]
         return max(known)[1] if known else None
 
     def awaits_first_reply(self, voters: Collection[str], within_s: float) -> bool:
-        """Has this leadership only begun, and has a connected voter not answered in it yet?"""
+        """Return whether this leadership is new, and a connected voter has not replied yet."""
         if self._clock() - self._started_at > within_s:
             return False
         return any(
@@ -160,13 +159,13 @@ class Leader:
         )
 
     def is_responsive(self, peer_id: str, within_s: float) -> bool:
-        """Has this voter answered within that time?"""
+        """Return whether a voter has replied within that time."""
         progress = self.progress.get(peer_id)
         recent = progress is not None and progress.heard_at > self._clock() - within_s
         return recent and self.counts(peer_id)
 
     def is_caught_up(self, peer_id: str) -> bool:
-        """Does it hold all that was committed at the last `mark_catch_up_target`?"""
+        """Return whether a peer holds the entries that were committed at the last heartbeat."""
         progress = self.progress.get(peer_id)
         return (
             progress is not None
@@ -175,7 +174,7 @@ class Leader:
         )
 
     def holds(self, peer_id: str, index: int) -> bool:
-        """Does it hold this log up to that entry?"""
+        """Return whether a peer has acknowledged that entry."""
         progress = self.progress.get(peer_id)
         return progress is not None and progress.match >= index
 
@@ -185,7 +184,7 @@ class Leader:
         return quorum.is_majority(holders, self._members.current.voters)
 
     def mark_catch_up_target(self) -> None:
-        """With each heartbeat: a peer that keeps up holds the entries committed now when the next is due."""
+        """Set the commit index as the entry that each peer should hold by the next heartbeat."""
         for progress in self.progress.values():
             progress.catch_up_target = self._raft_log.commit_index
 
@@ -208,15 +207,13 @@ class Leader:
 
     @property
     def strict_commit(self) -> int:
-        """Entries up to it are on the disks of a majority: no power cut takes them back."""
+        """The last entry that is committed on the disks of a majority, safe from a power failure."""
         if self._strict_after is not None and self._raft_log.commit_index > self._strict_after:
             self._strict_commit = self._raft_log.commit_index
         return self._strict_commit
 
     def confirmed(self, synced: int) -> tuple[int, int]:
-        """Of entries up to `synced`, return the last one committed under `always`, and the last one
-        committed.
-        """
+        """Return the last entry up to `synced` that is committed under `always`, and under any policy."""
         weak = min(synced, self._raft_log.commit_index)
         return min(weak, self.strict_commit), weak
 
@@ -266,7 +263,7 @@ class Leader:
         return bool(ours and entry_term) and ours != entry_term
 
     def on_snapshot_reply(self, peer_id: str, reply: SnapshotReply) -> None:
-        """Take a reply of this term."""
+        """Record a reply to InstallSnapshot of the current term."""
         progress = self.progress.get(peer_id)
         if progress is None:
             return
@@ -277,7 +274,7 @@ class Leader:
             self._engine.heard_follower(peer_id, progress.heard_at)
 
     def on_durable(self) -> None:
-        """A sync has finished here: count the replies that waited for it."""
+        """Count the acknowledgements that waited for this node's own fsync."""
         self._stages.held(self._node_id, self._log.durable_index, self._clock())
         for peer_id, progress in self.progress.items():
             if progress.match > self._raft_log.commit_index and self.counts(peer_id):

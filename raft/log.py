@@ -1,21 +1,7 @@
-"""RecentFrames: the end of the log in memory, for the peers in step and for applying.
+"""The Raft log over storage.Log: appending, log matching, truncation, and the commit and applied indexes.
 
-Their bound is the memory that they take, not their bytes on disk: an entry of 100 bytes takes five times as
-much here. Frames that every peer in step has, and that are applied here, go soon, down to a rest.
-
-Admission: which part of a leader's message reaches the engine. No I/O.
-
-As shipped the engine truncates everything after the message's previous entry, matching or not, and commits up
-to its own last entry. Admission makes both impossible: it advances the previous entry over the entries that
-are here already, names the one place where a real conflict begins, and clamps the commit index to what the
-message verified.
-
-RaftLog: storage.Log as the engine, the leader and the applier use it. There is no second copy of the log.
-
-pysyncobj sees a list of (command, index, term) that begins with a stub: the entry before the first one that
-is kept (index 0 and term 0 if nothing was dropped). It needs indexes and terms only, so it never sees a
-command. Recent frames stay in memory (recent_frames.py), for the peers in step and for applying; older ones
-are read from their segment.
+Recent frames stay in memory, for applying and for the peers that are in sync. Older ones are read from their
+segments.
 """
 
 from __future__ import annotations
@@ -32,8 +18,8 @@ from quorumlog.storage.errors import Damaged
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log
 
-BYTES_MAX: Final = 32 << 20  # the peers' windows and the entries not applied yet, with room to spare
-# Stays if no peer in step needs more: a peer that was away for a moment, or has a new leader, needs no file.
+BYTES_MAX: Final = 32 << 20  # covers the peers' windows and the unapplied entries
+# Always kept, so that a peer that was briefly away, or has a new leader, causes no disk read.
 REST_BYTES: Final = 1 << 20
 # Memory for the objects of a frame beside its bytes: measured with CPython 3.11 and glibc.
 FRAME_COST: Final = 336
@@ -46,9 +32,10 @@ def cost_of(frame: Frame) -> int:
 
 
 class RecentFrames:
-    """Frames of consecutive entries, up to the log's last.
+    """A cache of consecutive frames that ends at the log's last entry.
 
-    - `cost` is the sum of all frames here: at most BYTES_MAX, unless there is only one.
+    `cost` is their memory, which for an entry of 100 bytes is five times its size. It is at most BYTES_MAX,
+    unless there is only one frame.
     """
 
     def __init__(self) -> None:
@@ -72,14 +59,14 @@ class RecentFrames:
             yield self._frames[number]
 
     def add(self, frame: Frame) -> None:
-        """Take the next entry; the oldest give way."""
+        """Add the next entry, and evict the oldest if necessary."""
         self._frames.append(frame)
         self.cost += cost_of(frame)
         while self.cost > BYTES_MAX and len(self._frames) > 1:
             self._drop_first()
 
     def release(self, index: int) -> None:
-        """Drop entries up to `index`, oldest first, while there is more than the rest."""
+        """Evict entries up to `index`, oldest first, down to REST_BYTES."""
         while self.cost > REST_BYTES and self._frames[0].index <= index:
             self._drop_first()
 
@@ -119,7 +106,7 @@ class Rejected:
 
 @dataclass(slots=True, eq=False)
 class Draft:
-    """An entry that a leader is about to append. The journal adds index, chain and segment bit."""
+    """An entry that a leader is about to append, still without index, chain and segment flag."""
 
     kind: int
     parts: Sequence[Buffer]
@@ -128,13 +115,11 @@ class Draft:
 
 
 class RaftLog:
-    """See the module.
+    """One node's log, and how far it is committed and applied.
 
-    - Memory changes only after the file has: every entry that can be read here is in the file, and durable
-      after a sync.
-    - The recent frames are always a suffix of the log.
-    - Term and vote are saved before any message speaks of them (HardState).
-    - `members` follows the log: a configuration holds from its append until its truncation.
+    - applied_index <= commit_index <= last_index, and committed entries are never truncated.
+    - Memory changes only after the file has, so the next fsync covers every entry that can be read here.
+    - `members` follows the log: a membership is in effect from its append until its truncation (§6).
     """
 
     def __init__(self, log: Log, members: Members) -> None:
@@ -151,13 +136,13 @@ class RaftLog:
         self._callbacks = {index: each for index, each in self._callbacks.items() if index >= base}
 
     def find_members(self, base: int, state: bytes) -> None:
-        """Take the configurations of the log from `base` on, committed or not; `state`: the one before."""
+        """Load the membership in a snapshot, then all from entry `base` on, committed or not."""
         self.members.restore(base, state)
         for index in self.log.indexes_of_kind(base, layout.KIND_MEMBERSHIP):
             self.members.appended(index, bytes(self.log.read(index).payload()))
 
     def reset(self, base: int, membership: bytes) -> None:
-        """The log or its state was replaced: that configuration holds before entry `base`."""
+        """Start over from a snapshot of the entries before `base`, which has that membership."""
         self._recent.clear()
         self._follow_log()
         self.start_at(base)
@@ -172,7 +157,7 @@ class RaftLog:
         return self.log.durable_index
 
     def term_at(self, index: int) -> int | None:
-        """Term of the stub or of an entry; None beyond either end. Never reads an entry."""
+        """Return the term of an entry, or of the one before the log's start; None beyond either end."""
         if index >= self.last_index:
             return self.last_term if index == self.last_index else None
         frame = self._recent.at(index)
@@ -186,7 +171,7 @@ class RaftLog:
             return None
 
     def first_index_of_term_at(self, index: int) -> int:
-        """First index of the run of equal terms around `index` (bisection: terms never fall)."""
+        """Return the first index with the same term as `index`, by binary search."""
         term = self.term_at(index)
         assert term is not None
         low, high = self.first_index, index
@@ -199,7 +184,7 @@ class RaftLog:
         return low
 
     def frame_at(self, index: int) -> Frame:
-        """An entry, from memory or verified from its segment."""
+        """Return an entry from memory, or verified from its segment."""
         return self._recent.at(index) or self.log.read(index)
 
     def is_in_memory(self, index: int) -> bool:
@@ -223,11 +208,11 @@ class RaftLog:
         return buffers, count, size
 
     def release(self, index: int) -> None:
-        """Drop recent frames: entries up to `index` are applied here, and the peers in step have them."""
+        """Evict cached entries up to `index`, which are applied here and held by the peers in sync."""
         self._recent.release(index)
 
     def next_rolls(self, payload_size: int) -> bool:
-        """Would an entry that this node appends as a leader start a segment?"""
+        """Return whether this leader's next entry would start a segment."""
         return self.log.should_roll(payload_size)
 
     def check_append(

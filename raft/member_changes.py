@@ -1,13 +1,13 @@
-"""MemberChanges: a leader adds, promotes and removes members, one node at a time.
+"""Membership changes (Raft §6), one node at a time, so that old and new majorities overlap.
 
-    add      the node becomes a learner: it gets every entry and counts for nothing
-    promote  the leader's own doing, when the learner keeps up: from then on the node counts
-    remove   the node counts no longer; a leader hands over first
-    move     the node has another peer address; no majority changes
-    bind     the leader's own doing: it writes down the directories behind the names of a new cluster
+    add      the node becomes a learner: it receives entries, and does not count towards majorities
+    promote  automatic, once the learner has caught up
+    remove   a leader transfers leadership first
+    move     a member's peer address changes
+    bind     automatic: the leader records the directory ids of a new cluster's members
 
-The leader refuses a change while another one, or its own first entry, is not committed, and if the voters
-that answer would be no majority afterwards.
+The leader refuses a change while an earlier one, or its own no-op, is not committed. It also refuses a
+removal after which the responsive voters would not be a majority.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 
 
 class MemberChanges:
-    """The leader's part in membership."""
+    """Validates and appends a leader's membership entries."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class MemberChanges:
         proposer: Proposer,
         appended: Callable[[], None],
     ) -> None:
-        """`appended`: a new configuration holds from now on."""
+        """`appended` is called when a new membership takes effect."""
         self._node_id = context.config.node_id
         self._engine = context.engine
         self._raft_log = context.raft_log
@@ -64,19 +64,17 @@ class MemberChanges:
 
     @property
     def is_pending(self) -> bool:
-        """Is the newest change not committed yet?"""
+        """Whether the newest change is not committed yet."""
         return self._current.index > self._raft_log.commit_index
 
     @property
     def is_settling(self) -> bool:
-        """Is a change that this leader made by itself on its way?"""
+        """Whether a change that this leader began itself is in flight."""
         return self._engine.is_leader and self.is_pending and self._is_own
 
     @property
     def awaits_first_replies(self) -> bool:
-        """Does a new leader not know yet which peers answer it? It would refuse a removal for want of a
-        reply.
-        """
+        """Whether a new leader does not know yet which peers respond."""
         return self._engine.is_leader and self._leader.awaits_first_reply(
             self._current.voters, self._responsive_s
         )
@@ -138,7 +136,7 @@ class MemberChanges:
         self._append(self._current.with_member(member), pending)
 
     def check_stop(self, node_id: str) -> tuple[bool, str]:
-        """Would the cluster go on without this node, and why (not)? Raises NotLeader."""
+        """Return whether the cluster stays available without a node, and why. Raises NotLeader."""
         if not self._engine.is_leader_ready:
             raise self._transfer.not_leader()
         voters = self._current.voters
@@ -155,7 +153,7 @@ class MemberChanges:
         return True, f"{len(rest)} of {len(voters)} voters are in sync without {node_id}"
 
     def advance(self) -> None:
-        """Bind names to directories, and promote a learner that keeps up, if no change is under way."""
+        """Record directory ids, or promote a learner that has caught up, unless a change is in flight."""
         if self.is_pending:
             return
         bound = {
@@ -175,9 +173,9 @@ class MemberChanges:
                 return
 
     def _lacks_binding(self, name: str, member: Member) -> bool:
-        """Is no directory written down; or, after a copy became a log of its own, another one than this?
+        """Return whether a member's directory id is missing, or outdated in a copied single node.
 
-        No other node knows a node that is alone by the old directory.
+        Only a single node may be bound again, since no peer knows it by its old directory.
         """
         is_alone = set(self._current.members) == {self._node_id}
         return not member.directory_id or (
@@ -185,7 +183,7 @@ class MemberChanges:
         )
 
     def _is_ready(self, learner: str) -> bool:
-        """Does it keep up, have all segments, and know that it is a learner, so that it votes?"""
+        """Return whether a learner is in sync, has all files, and has the entry that lets it vote."""
         if self._leader.progress[learner].lacks_files:
             return False
         return self._leader.is_caught_up(learner) and self._leader.holds(learner, self._current.index)

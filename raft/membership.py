@@ -4,7 +4,7 @@ A configuration is an entry of kind MEMBERSHIP. It holds from the moment it is a
 the log is truncated the one before holds again. Changes go one node at a time (docs/raft.md, hazard 9), so
 any majority of one configuration meets any majority of the next.
 
-A name is not enough to count: a node that lost its disk has forgotten its votes and acknowledgements. So
+A node id alone does not count: a node that lost its disk has lost its votes and acknowledgements. So
 a member's name is bound to a data directory, and a directory becomes a voter
 
     - when a new cluster begins: it and all others that its configuration names are empty
@@ -42,7 +42,7 @@ class Configuration:
 
     @property
     def is_settled(self) -> bool:
-        """Is every member bound to its directory, and none a learner?"""
+        """Whether every member is bound to its directory, and none is a learner."""
         return all(each.directory_id and not each.learner for each in self.members.values())
 
     def with_member(self, member: Member) -> dict[str, Member]:
@@ -54,7 +54,7 @@ class Configuration:
         return {name: member for name, member in self.members.items() if name != node_id}
 
     def why_not(self, node_id: str, directory_id: bytes) -> str | None:
-        """Why a peer of that name and directory does not take part; None: it does."""
+        """Return why a peer with that id and directory is not a member; None if it is."""
         member = self.members.get(node_id)
         if member is None:
             return f"{node_id!r} is not a member of this cluster: add it with `quorumlog cluster add`"
@@ -100,7 +100,7 @@ class Members:
         self.first = b""
 
     def appended(self, index: int, payload: bytes) -> None:
-        """An entry of the log holds a configuration."""
+        """Put the membership in a new entry into effect."""
         assert index > self.current.index, f"configuration {index} after {self.current.index}"
         if self.current is self._initial:
             self.first = payload
@@ -108,7 +108,7 @@ class Members:
         self._configurations.append(self.current)
 
     def truncated_from(self, index: int) -> None:
-        """The log's entries from `index` on are gone."""
+        """Discard the memberships in the entries from `index` on."""
         while self._configurations[-1].index >= index and len(self._configurations) > 1:
             self._configurations.pop()
         self.current = self._configurations[-1]
@@ -122,23 +122,23 @@ class Members:
             del self._configurations[0]
 
     def is_voter(self, node_id: str) -> bool:
-        """Does the current configuration count this node?"""
+        """Return whether the node is a voter in the current membership."""
         member = self.current.members.get(node_id)
         return member is not None and not member.learner
 
     def is_learner(self, node_id: str) -> bool:
-        """Does the current configuration name this node, without counting it?"""
+        """Return whether the node is a learner in the current membership."""
         member = self.current.members.get(node_id)
         return member is not None and member.learner
 
     def is_settled_voter(self, node_id: str, directory_id: bytes) -> bool:
-        """Is this directory the voter of that name, and not by a promotion that may still be undone?"""
+        """Return whether this directory is that voter, by a promotion that cannot be undone."""
         kept = [each.members[node_id] for each in self._configurations if node_id in each.members]
         is_bound = self.is_voter(node_id) and kept[-1].directory_id == directory_id
         return is_bound and not any(member.learner for member in kept)
 
     def binds(self, node_id: str, directory_id: bytes, commit_index: int) -> bool:
-        """Has the log made this directory the voter of that name? See the module for when it has."""
+        """Return whether the log has made this directory the voter with that id."""
         bound_since: Configuration | None = None
         for configuration in reversed(self._configurations):
             member = configuration.members.get(node_id)

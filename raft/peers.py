@@ -1,4 +1,4 @@
-"""Peers: the other nodes as this one knows them: their sessions, and the directories behind their names."""
+"""The sessions with other nodes, and the data directories behind their ids."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from quorumlog.raft.membership import Members
 
 
 class Peers:
-    """Sessions, and whose votes and copies count.
+    """Tracks sessions, and decides whose votes and acknowledgements count.
 
     - There is at most one session per peer; messages of an older one do not count.
-    - `identities`: of this node and of all peers with a session.
+    - `identities` has this node and all peers with a session.
     """
 
     def __init__(
@@ -43,14 +43,14 @@ class Peers:
         return identity.feature_level if identity is not None else 0
 
     def connected(self, peer_id: str, session: int, identity: PeerIdentity) -> None:
-        """A new session took the place of any older one."""
+        """Record a new session, which replaces any older one."""
         self.sessions[peer_id] = session
         self.identities[peer_id] = identity
         if identity.term == 0:
             self._untouched.add(peer_id)
 
     def disconnected(self, peer_id: str, session: int) -> bool:
-        """A session has ended. False: another took its place before."""
+        """Record the end of a session. Return False if it had been replaced already."""
         if self.sessions.get(peer_id) != session:
             return False
         del self.sessions[peer_id]
@@ -60,24 +60,24 @@ class Peers:
     def why_refuse(
         self, peer_id: str, identity: PeerIdentity, commit_index: int, *, leads: bool
     ) -> str | None:
-        """Why there can be no session with that peer; None: there can.
+        """Return why that peer may not have a session; None if it may.
 
-        A node that does not vote yet lets in any node of its cluster: its own list may be older than the log.
+        A node that cannot vote yet accepts any node of its cluster, since its own list of members may be old.
         """
         if not self._hard_state.voter and peer_id not in self._members.current.members:
             return None
         return self._members.why_not(peer_id, identity, commit_index, leads=leads)
 
     def count(self, peer_id: str, votes: bool, commit_index: int) -> bool:
-        """Do this peer's copies count, by the directory of its session? `votes`: does that directory vote?"""
+        """Return whether a peer's acknowledgements count. `votes` is whether its directory may vote."""
         if not self.may_elect(peer_id):
             return False
         return votes or self._members.binds(peer_id, self.identities[peer_id].directory_id, commit_index)
 
     def may_elect(self, peer_id: str) -> bool:
-        """Does a vote count that this peer gives, by the directory that its session comes from?
+        """Return whether a peer's vote counts, judging by the directory of its session.
 
-        Only the peer itself knows whether that directory votes at all.
+        Only the peer itself knows whether that directory may vote at all.
         """
         identity, member = self.identities.get(peer_id), self._members.current.members.get(peer_id)
         if identity is None or member is None or member.learner:
@@ -85,7 +85,7 @@ class Peers:
         return not member.directory_id or member.directory_id == identity.directory_id
 
     def why_not_voting(self, raft_log: RaftLog) -> str | None:
-        """Return why this node's votes and copies do not count, for people; None: they do."""
+        """Return why this node does not count towards majorities; None if it does."""
         me, members = self._node_id, self._members.current.members
         if me not in members:
             return f"{me} is not a member of the cluster: add it with `quorumlog cluster add`"
@@ -99,7 +99,7 @@ class Peers:
         return "the data directory is new: waiting for the leader to record its id"
 
     def make_voter(self, raft_log: RaftLog) -> bool:
-        """Make this directory a voter if it is time (see membership.py). True: it was. Raises NoSpace."""
+        """Make this directory a voter if membership.py allows it. Return whether it did. Raises NoSpace."""
         if self._hard_state.voter:
             return False
         members, me = self._members, self._node_id

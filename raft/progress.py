@@ -1,11 +1,11 @@
-"""Progress: what a leader knows of one peer, and what it may send next. No I/O, no clock.
+"""A leader's view of one peer: nextIndex, matchIndex and flow control. No I/O, no clock.
 
-    probe      one message without payload is under way until the peer matches: that finds a diverged tail in
-               one round trip per conflicting term, and never wastes a full batch on it
-    replicate  entries stream, ahead of the replies, within a window of bytes
-    snapshot   the peer is behind the log's start: the state there goes out, one piece in flight
+    probe      one empty message is in flight until the peer's log matches; this finds a diverged tail in one
+               round trip per conflicting term
+    replicate  entries stream ahead of the replies, within a window of bytes
+    snapshot   the peer needs deleted entries, so it is sent a snapshot, one chunk at a time
 
-A new session starts in probe behind the entries that were counted: those in flight are taken as lost.
+A new session starts in probe, after the entries that were counted. Those in flight are presumed lost.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ BATCH_BYTES_MAX: Final = 512 << 10  # per message: 1 MiB messages were slower th
 
 
 class State(enum.StrEnum):
-    """See the module."""
+    """How a peer is being replicated to."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
@@ -36,10 +36,10 @@ _PROBE, _REPLICATE = State.PROBE, State.REPLICATE  # looking them up is slow in 
 
 
 class SnapshotProgress:
-    """A state on its way to one peer, in one session.
+    """A snapshot transfer to one peer, in one session.
 
-    - One piece is in flight. Every reply says how much the peer has. A request with each heartbeat makes
-      it say so if a piece, or its reply, was lost.
+    One chunk is in flight, and every reply says how much the peer has. Each heartbeat requests such a reply,
+    in case a chunk or its reply was lost.
     """
 
     def __init__(self, header: SegmentHeader, source: StateFile) -> None:
@@ -50,18 +50,18 @@ class SnapshotProgress:
         self._quiet_heartbeats = 0
 
     def sent(self) -> None:
-        """The wanted piece has been handed to the network."""
+        """Record that the wanted chunk was sent."""
         assert self.wanted is not None
         self._in_flight, self.wanted = self.wanted, None
         self._quiet_heartbeats = 0
 
     def answered(self, position: int) -> None:
-        """The peer has everything up to `position`. If that is all, it is at work."""
+        """Record that the peer has everything up to `position`. If that is all, it is installing."""
         if position != self._in_flight and position < self.source.size:
             self.wanted = position
 
     def heartbeat(self) -> None:
-        """Ask the peer how far it has come. A piece without a reply for long is taken as lost."""
+        """Count a heartbeat without a reply. After LOST_HEARTBEATS, the chunk is presumed lost."""
         self._quiet_heartbeats += 1
         if self._quiet_heartbeats >= LOST_HEARTBEATS:
             self._in_flight = -1
@@ -114,7 +114,7 @@ class Progress:
             )
 
     def restart(self) -> None:
-        """A new session has begun: sent entries may be lost, and matched ones may be gone."""
+        """Start a new session: sent entries may be lost, and acknowledged ones may be gone."""
         self.voter = False
         self.match = 0  # under a weak policy even counted entries may be gone there
         self.synced = 0
@@ -124,11 +124,11 @@ class Progress:
         return self.state is State.PROBE and not self._awaiting_probe
 
     def may_send(self) -> bool:
-        """May entries be sent (there being any)?"""
+        """Return whether the window allows more entries."""
         return self.state is _REPLICATE and self._in_flight_bytes < self._window
 
     def is_due(self, last_index: int, commit_index: int) -> bool:
-        """Is there an entry to send, or a commit index for which a reader waits there?"""
+        """Return whether there is an entry to send, or a commit index for which a reader waits there."""
         return self.next <= last_index or (self.awaited and self.commit_sent < commit_index)
 
     def probed(self) -> None:
@@ -160,23 +160,21 @@ class Progress:
             self.next = self.match + 1
 
     def contradicted(self, index: int) -> None:
-        """The peer holds another entry there as committed: send ours, which stops that node."""
+        """Send our entry at `index`, which differs from the peer's committed one. That stops the peer."""
         self._become_probe(index)
         self.state = State.REPLICATE
 
     def refused(self) -> None:
-        """The peer's disk is full: ask again with the next heartbeat, then send little until it takes it."""
+        """Back off from a full disk: probe with the next heartbeat, then send one message at a time."""
         self._become_probe(self.match + 1)
         self._awaiting_probe = True
         self._window = 1
 
     def reset(self, hint: int, last_index: int) -> bool:
-        """The peer lacks the entry before our message, and asks to go on from `hint`. False: the reply is
-        stale.
+        """Step back to `hint`, after the peer rejected a message. Return False if the reply is stale.
 
-        Replies to messages that were already under way when the first reset came have the same or a higher
-        hint than the place that the leader stepped back to. Obeying those would undo the step: a livelock
-        that was seen.
+        Replies to messages that were already in flight at the first rejection have the same or a higher hint.
+        Following those would undo the step, and could livelock.
         """
         hint = min(max(hint, self.match + 1), last_index + 1)
         if hint >= self.next:
@@ -185,18 +183,18 @@ class Progress:
         return True
 
     def become_snapshot(self, snapshot: SnapshotProgress) -> None:
-        """The peer lacks entries that are no longer kept: it needs the state first."""
+        """Start a snapshot transfer, because the peer lacks deleted entries."""
         self._become_probe(self.next)
         self.state = State.SNAPSHOT
         self.snapshot = snapshot
 
     def lack_snapshot(self) -> None:
-        """The state cannot be read here; the next heartbeat tries again, after a repair perhaps."""
+        """Record that the snapshot is unreadable here. The next heartbeat retries."""
         self._become_probe(self.next)
         self.state = State.SNAPSHOT
 
     def installed(self) -> None:
-        """The peer has the state, or does not need it: entries from its base on may follow."""
+        """Resume replication after the snapshot, which the peer has installed or does not need."""
         assert self.snapshot is not None
         # The reply to an earlier probe may have shown meanwhile that the peer holds more.
         self._become_probe(max(self.snapshot.header.base, self.match + 1))

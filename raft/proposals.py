@@ -1,12 +1,10 @@
-"""ProposalSet: commands that wait to become entries, and entries that wait for their commit. No I/O.
+"""Proposing: turns commands into log entries on the leader, and resolves their outcomes.
 
-Group commit: the commands that come during one round go out together as the next entry. If nothing is under
-way a command goes at once. If much waits (PIPELINE_BYTES) it does not wait for the round either, up to
-IN_FLIGHT_BYTES_MAX: small commands share entries, large ones are pipelined.
+Group commit: the commands that arrive during one round trip share the next entry. An idle leader appends a
+command at once. Once PIPELINE_BYTES are queued they do not wait for the round trip either, up to
+IN_FLIGHT_BYTES_MAX. So small commands share entries, and large ones are pipelined.
 
-Every command has exactly one outcome: Committed, NotProposed (surely not applied) or OutcomeUnknown.
-
-Proposer: takes commands, and makes entries of them while this node leads.
+Every command has exactly one outcome: Committed, NotProposed (certainly not applied) or OutcomeUnknown.
 """
 
 from __future__ import annotations
@@ -37,7 +35,7 @@ from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.frame import Frame
 
 GROUP_BYTES_MAX: Final = 256 << 10  # enough that another command would not make the entry cheaper
-PIPELINE_BYTES: Final = 64 << 10  # a producer's full batch, and less, is an entry worth a round of its own
+PIPELINE_BYTES: Final = 64 << 10  # a producer's full batch, and less, is worth a round trip of its own
 ENTRY_BYTES_MAX: Final = 16 << 20  # bound of an entry; a single command is at most half of it
 IN_FLIGHT_BYTES_MAX: Final = 16 << 20  # proposed and not committed
 QUEUE_BYTES_MAX: Final = 64 << 20  # waiting; beyond it callers get Busy
@@ -58,7 +56,7 @@ _RELEASED: Final = Proposal(b"")
 
 @dataclass(slots=True, eq=False)
 class PendingProposal:
-    """One command on its way. `resolve` is called once; afterwards `done` is True."""
+    """A command without an outcome yet. `resolve` takes effect once, and sets `done`."""
 
     proposal: Proposal
     deadline: float
@@ -77,11 +75,11 @@ class PendingProposal:
 
 @checked
 class ProposalSet:
-    """The commands of one node.
+    """One node's queued and in-flight commands. No I/O.
 
-    - queued: bounded in bytes and count; none of them has left this node. Owners take turns, and one that
-      waits may have as much here as is still free: so there is always room for the next.
-    - in flight: entries that this node appended as a leader, by raft index and term: an index can come again.
+    - Queued commands have not left this node, and are bounded in bytes and count. Owners take turns. One
+      owner may hold only as much as is still free, so there is always space for the next.
+    - Entries in flight are keyed by index and term, since an index can be reused.
     """
 
     def __init__(self) -> None:
@@ -111,7 +109,7 @@ class ProposalSet:
 
     @property
     def is_empty(self) -> bool:
-        """Is nothing queued or in flight?"""
+        """Whether nothing is queued or in flight."""
         return not (self._in_flight or self._queue.count)
 
     def offer(
@@ -130,7 +128,7 @@ class ProposalSet:
         return pending
 
     def has_room(self, owner: str, size: int) -> bool:
-        """Can an owner put in a command of this size now?"""
+        """Return whether an owner may queue a command of this size now."""
         queue = self._queue
         if queue.count >= QUEUE_COUNT_MAX:
             return False
@@ -149,7 +147,7 @@ class ProposalSet:
         return pending
 
     def next_group(self) -> list[PendingProposal]:
-        """Take the commands that should become one entry now; none: nothing waits, or waiting is better."""
+        """Dequeue the commands for one entry; none if the queue is empty, or waiting is better."""
         if not self._queue.count or self._in_flight_bytes >= IN_FLIGHT_BYTES_MAX:
             return []
         if self._in_flight and self._queue.size < PIPELINE_BYTES:
@@ -170,7 +168,7 @@ class ProposalSet:
         return group
 
     def proposed(self, index: int, term: int, group: Sequence[PendingProposal], sync_policy: int) -> None:
-        """The group is entry `index` of `term` now, appended under `sync_policy`."""
+        """Record that the group was appended as entry `index` of `term`, under `sync_policy`."""
         size = 0
         for pending in group:
             pending.proposed = True
@@ -181,7 +179,7 @@ class ProposalSet:
     def committed(
         self, index: int, term: int, results: Sequence[object], sync_policy: int, times: EntryTimes = UNTIMED
     ) -> None:
-        """Entry `index` was applied: each command has its result."""
+        """Resolve the commands of an applied entry with their results."""
         group, proposed_under = self._landed(index, term)
         weaker = max(proposed_under, sync_policy)  # the setting may have changed on the way
         assert len(results) == len(group), f"entry {index}: {len(group)} commands, {len(results)} results"
@@ -189,27 +187,27 @@ class ProposalSet:
             pending.resolve(Committed(index, term, result, weaker, times))
 
     def dropped(self, index: int, term: int) -> None:
-        """Another leader's entry took the place of ours: it will surely never be applied."""
+        """Fail the commands of an entry that another leader replaced. It will never be applied."""
         for pending in self._landed(index, term)[0]:
             pending.resolve(Dropped(f"another leader's entry replaced it at index {index}"))
 
     def refuse_queued(self, error: RaftError) -> None:
-        """Resolve all queued commands with that error: none can be proposed."""
+        """Fail all queued commands with that error."""
         queue, self._queue = self._queue, FairQueue[PendingProposal](TURN_BYTES)
         for pending in queue:
             pending.resolve(error)
 
     def hasten(self, deadline: float) -> None:
-        """Leadership is lost: entries in flight may still land; callers wait until `deadline` at most."""
+        """Shorten the deadlines of the entries in flight after a loss of leadership. They may commit."""
         for group, _, _ in self._in_flight.values():
             for pending in group:
                 if not pending.done and pending.deadline > deadline:
                     heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
 
     def forget_beyond(self, index: int) -> None:
-        """A new leadership begins with a log that ends at `index`: entries in flight beyond are not in it.
+        """Give up the entries after `index`, where this log ends as a new leadership begins.
 
-        Another node may still hold them, so their outcome is unknown, and the engine will never call back.
+        Another node may still hold them, so their outcome is unknown.
         """
         for key in [key for key in self._in_flight if key[0] > index]:
             for pending in self._landed(*key)[0]:
@@ -218,19 +216,19 @@ class ProposalSet:
                 )
 
     def forget_up_to(self, index: int) -> None:
-        """This log starts over behind `index`: the outcome of entries before is not known here."""
+        """Give up the entries up to `index`, which a snapshot has replaced. Their outcome is unknown."""
         for key in [key for key in self._in_flight if key[0] <= index]:
             for pending in self._landed(*key)[0]:
                 pending.resolve(OutcomeUnknown("this node's log was replaced; it may have been applied"))
 
     def deadline(self) -> float:
-        """Return when the time of a command is up."""
+        """Return when the next command times out."""
         while self._deadlines and self._deadlines[0][2].done:
             heapq.heappop(self._deadlines)
         return self._deadlines[0][0] if self._deadlines else math.inf
 
     def tick(self, now: float) -> None:
-        """Resolve the commands that have waited too long, honestly."""
+        """Fail the commands that have timed out."""
         while self._deadlines and (self._deadlines[0][0] <= now or self._deadlines[0][2].done):
             pending = heapq.heappop(self._deadlines)[2]
             if pending.done:
@@ -249,11 +247,11 @@ class ProposalSet:
 
 
 class Proposer:
-    """See the module. `proposals`: the commands on their way."""
+    """Accepts commands, and appends them as entries while this node leads."""
 
     def __init__(self, context: ReplicaContext, transfer: Transfer, cluster_clock: ClusterClock) -> None:
         self.proposals = ProposalSet()
-        self.is_stopping = False  # new commands are refused; those under way go on
+        self.is_stopping = False  # new commands are refused; those in flight continue
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._machine = context.machine
@@ -371,7 +369,7 @@ class Proposer:
         return Draft(layout.KIND_COMMANDS, parts, sum(map(len, parts)), rolls)
 
     def _landed(self, index: int, term: int, began: float, results: Sequence[object] | None) -> None:
-        """The engine's callback for an entry that this node proposed."""
+        """Resolve the commands of an entry that was applied or replaced."""
         times = self._stages.applied(index)
         if results is None:
             self.proposals.dropped(index, term)
@@ -383,7 +381,7 @@ class Proposer:
 def _refuse_for_space(
     group: Sequence[PendingProposal], alarms: Alarms, *, keeps_urgent: bool
 ) -> list[PendingProposal]:
-    """Refuse proposals because the log has no room; return the others."""
+    """Refuse proposals because the disk is full. Return those that are kept."""
     kept = []
     for pending in group:
         if keeps_urgent and pending.proposal.is_urgent:

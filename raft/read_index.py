@@ -1,8 +1,8 @@
-"""Reads: linearizable reads, by an index that covers everything acknowledged before the question.
+"""Linearizable reads (Raft §8), by an index that covers everything acknowledged before the request.
 
-A leader notes its commit index, then asks every voter to echo a round of messages that it sends afterwards.
-When a majority has, in its term, no other node can have acknowledged anything before the round began. Reads
-that come while a round is under way share the next one. A follower asks its leader, for many reads at once.
+A leader notes its commit index, then has the voters echo a later round of messages. Once a majority has, in
+its term, no other leader can have acknowledged anything before the round began. Reads that arrive during a
+round share the next one. A follower sends its leader one request for many reads.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ ReadOutcome = int | RaftError
 
 @dataclass(slots=True, eq=False)
 class Read:
-    """One request on its way; `resolve` is called once."""
+    """One waiting read. `resolve` takes effect once."""
 
     deadline: float
     resolve_with: Callable[[ReadOutcome], None]
@@ -40,7 +40,7 @@ class Read:
 
 @dataclass(slots=True)
 class Round:
-    """Messages from `number` on, sent since it began, answer for its reads."""
+    """A heartbeat round. Replies to messages from `number` on confirm its reads."""
 
     number: int
     index: int  # the commit index when it began
@@ -58,7 +58,7 @@ class LeaderRequest:
 
 
 class Reads:
-    """The reads of one node. At most one round, or one request to the leader, is under way."""
+    """One node's linearizable reads. At most one round, or one request to the leader, is in flight."""
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:
         self._engine = context.engine
@@ -77,10 +77,9 @@ class Reads:
         self._order = itertools.count()
 
     def ask(self, timeout_s: float, resolve: Callable[[ReadOutcome], None]) -> None:
-        """Ask for an index that covers all that was acknowledged until now; `resolve` is called once.
+        """Request a read index; `resolve` is called once, with the index or NotConfirmed.
 
-        The outcome is an index to be applied before reading, or NotConfirmed. Raises Busy if too many reads
-        wait.
+        Raises Busy if too many reads are waiting.
         """
         if len(self._waiting) >= WAITING_MAX:
             raise Busy(f"{len(self._waiting)} linearizable reads are queued on this node")
@@ -92,11 +91,11 @@ class Reads:
 
     @property
     def is_waiting(self) -> bool:
-        """Does any read wait for an answer of other nodes?"""
+        """Whether any read is waiting for other nodes."""
         return bool(self._waiting) or self._round is not None
 
     def advance(self, now: float) -> bool:
-        """Finish and begin rounds and requests. True: peers must answer the next messages."""
+        """Finish and start rounds and requests. Return whether peers must reply to the next messages."""
         self.tick(now)
         if not self._engine.is_leader:
             self._ask_leader()
@@ -111,18 +110,18 @@ class Reads:
 
     @property
     def _may_confirm(self) -> bool:
-        """A new leader does not know yet which entries were acknowledged before it."""
+        """Whether this leader has applied its no-op. Until then its commit index may be too low."""
         return self._engine.is_leader_ready
 
     def leadership_changed(self) -> None:
-        """The round or request under way proves nothing any more: its reads begin again."""
+        """Requeue the reads of the round or request in flight, which proves nothing now."""
         for under_way in (self._round, self._request):
             if under_way is not None:
                 self._waiting = under_way.reads + self._waiting
         self._round = self._request = None
 
     def on_request(self, peer_id: str, request: int) -> None:
-        """A follower asks, for reads of its own."""
+        """Handle a follower's request for a read index."""
         term, session = self._engine.term, self._sessions.get(peer_id)
 
         def answer(outcome: ReadOutcome) -> None:
@@ -141,7 +140,7 @@ class Reads:
             answer(error)
 
     def on_reply(self, leader_id: str, reply: ReadIndexReply) -> None:
-        """Take the leader's reply to this node's request."""
+        """Handle the leader's reply to this node's request."""
         request = self._request
         if request is None or (request.number, request.leader_id) != (reply.request, leader_id):
             return
@@ -150,13 +149,13 @@ class Reads:
             read.resolve(reply.index or NotConfirmed(f"{leader_id} could not confirm its leadership"))
 
     def deadline(self) -> float:
-        """Return when the time of a read is up."""
+        """Return when the next read times out."""
         while self._deadlines and self._deadlines[0][2].done:
             heapq.heappop(self._deadlines)
         return self._deadlines[0][0] if self._deadlines else math.inf
 
     def tick(self, now: float) -> None:
-        """Resolve the reads that have waited too long."""
+        """Fail the reads that have timed out."""
         while self._deadlines and (self._deadlines[0][0] <= now or self._deadlines[0][2].done):
             read = heapq.heappop(self._deadlines)[2]
             read.resolve(NotConfirmed("no majority confirmed the leader in time"))

@@ -1,10 +1,7 @@
-"""Part: a piece of a replica to which time brings work.
+"""When a replica's next tick is due, and which parts it serves.
 
-Schedule: when a replica's tick is due, and which of its parts then look for work.
-
-Nothing is polled. Each deadline follows from the state of its part, and any event may bring one forward, so
-a shell asks after each event. Most events concern replication alone. So a tick does all of that, and looks at
-the other parts at most every POLL_S.
+Each deadline follows from the state of its part, so no timer is ever cancelled or moved. Most events concern
+only replication, which every tick serves. A full tick also serves the other parts, at most every POLL_S.
 """
 
 from __future__ import annotations
@@ -15,11 +12,9 @@ from typing import Final, Protocol
 
 
 class Part(Protocol):
-    """One verb for timed work.
+    """A part of a replica that has timed work.
 
-    - `deadline` follows from the state at each moment. So no timer has to be cancelled or moved: an event
-      that changes the state changes the deadline with it.
-    - After `tick(now)` the deadline lies after `now`; otherwise the same work would be due again at once.
+    After `tick(now)` its deadline must be later than `now`, or the same work would be due again at once.
     """
 
     def deadline(self) -> float:
@@ -42,9 +37,9 @@ POLL_S: Final = 0.01
 class Schedule:
     """Deadlines by name, so that a test can leave one out.
 
-    - `replication`: of the work that each tick does, whatever it was called for.
-    - `parts`: a tick that looks at them calls those that are due.
-    - `on_full_tick`: called after each look.
+    - `replication`: the work of every tick.
+    - `parts`: a full tick calls those that are due.
+    - `on_full_tick`: called after each full tick.
     """
 
     def __init__(self) -> None:
@@ -71,11 +66,11 @@ class Schedule:
         return now - self._announced_at
 
     def request_full_tick(self) -> None:
-        """The next tick looks at every part."""
+        """Make the next tick a full one."""
         self._poll_at = 0.0
 
     def begin_tick(self, now: float) -> bool:
-        """Return whether this tick looks at every part."""
+        """Return whether this is a full tick."""
         self._is_busy = now < self._poll_at
         return not self._is_busy
 
@@ -84,7 +79,7 @@ class Schedule:
         tick_due([self.parts[name] for name in names], now)
 
     def end_full_tick(self, names: Sequence[str], now: float) -> None:
-        """Call those of the last parts that are due, and tell of the look."""
+        """Call the remaining parts that are due, and then the listeners."""
         self._poll_at = now + POLL_S  # before: a part may ask for another look
         self.tick_parts(names, now)
         for listener in self.on_full_tick:

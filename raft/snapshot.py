@@ -1,27 +1,18 @@
-"""SnapshotSender: the leader's half of a snapshot. snapshot_receiver.py explains snapshots.
+"""InstallSnapshot (Raft §7), for a follower that lacks entries which the leader has deleted.
 
-A state file goes out in pieces, one in flight. With every heartbeat the leader asks the follower how far it
-has come. It is the state of the first kept segment. But a learner that has nothing yet gets the newest one,
-if the log is long, and the segments before it as files (Backfiller). Never a voter: one that lacks
-old segments could become the leader, and have others give up theirs.
+A snapshot holds topics, offsets, producers and members, but no records. The leader sends the one at the start
+of its log, one chunk at a time. A new learner instead gets the newest one if the log is long, and copies the
+older segments as files (maintenance/backfill.py). A voter never does: without old segments it could become
+the leader, and make the others discard theirs.
 
-SnapshotReceiver: the follower's half of a snapshot.
+The follower collects the chunks in memory, verifies the checksum, and then:
 
-A snapshot is the state at the log's start, for a follower that lacks entries which are no longer kept. It is
-small beside the log: topics, offsets, producers and members, no records.
+    if it holds or has committed the entry before `base`     has nothing to do
+    if its snapshots are lost, but it has that segment       takes the snapshot, and keeps its entries
+    otherwise                                                replaces its log and its state machine
 
-    leader     sends the state file of the first kept segment (as of base - 1) in pieces (snapshot_sender.py)
-    follower   collects the pieces in memory. When it has all of them and their checksum is right:
-               it has committed or holds the entry before base     nothing to do: entries may follow
-               its own states are lost, and a segment here
-               begins with this one                                it takes that state, and keeps its entries
-               otherwise                                           log and machine start over at base
-
-Everything before `base` is committed: a node holds it, or holds nothing that is worth keeping. So an install
-that has begun goes on under any leader, and the engine commits nothing on this path.
-
-While the log is replaced (storage/installation.py: in which order, in the worker's thread)
-the node hears its leader and answers votes, but takes no entries and does not stand.
+Everything before `base` is committed, so an installation continues under any leader. Meanwhile the node hears
+its leader and votes, but takes no entries and does not campaign. storage/installation.py has the disk steps.
 """
 
 from __future__ import annotations
@@ -50,7 +41,7 @@ CHUNK_BYTES: Final = 256 << 10
 
 
 class SnapshotSender:
-    """Sends the state to peers that lack entries before the log's start. Each one's Progress says how far."""
+    """The leader's side. Each peer's Progress has the position of its transfer."""
 
     def __init__(self, context: ReplicaContext) -> None:
         self.begun = 0  # transfers since the node started
@@ -62,7 +53,7 @@ class SnapshotSender:
         self._long_bytes = context.config.replay_bytes
 
     def needs_snapshot(self, peer_id: str, progress: Progress) -> bool:
-        """Does the peer lack entries that are not kept, or all entries of a long log?"""
+        """Return whether a peer lacks deleted entries, or is new to a long log."""
         first = self._log.first_index
         return progress.next < first or (progress.next == 1 and self._base_for(peer_id, progress) > first)
 
@@ -73,7 +64,7 @@ class SnapshotSender:
         return newest if is_new and newest > first and self._log.size_bytes >= self._long_bytes else first
 
     def send(self, peer_id: str, progress: Progress, *, heartbeat: bool) -> None:
-        """Send the next piece, if it may go, to a peer that lacks entries before the log's start."""
+        """Start a transfer, send the next chunk, or with a heartbeat ask how much has arrived."""
         snapshot = progress.snapshot
         if snapshot is None and progress.state is State.SNAPSHOT and not heartbeat:
             return  # the state could not be read
@@ -101,7 +92,7 @@ class SnapshotSender:
             progress.lack_snapshot()
 
     def on_reply(self, peer_id: str, progress: Progress, reply: SnapshotReply) -> None:
-        """Take a reply of this term and session."""
+        """Handle a reply of the current term and session."""
         snapshot = progress.snapshot
         if snapshot is None or reply.base != snapshot.header.base:
             return
@@ -131,13 +122,13 @@ class SnapshotSender:
         self._network.send(peer_id, PeerMessage(term=self._engine.term, install_snapshot=message), attachment)
 
 
-POLL_S: Final = 0.1  # how often to retry an install for which the disk had no room
+POLL_S: Final = 0.1  # how often to retry an install on a full disk
 SNAPSHOT_BYTES_MAX: Final = 512 << 20  # above a snapshot with the group and producer tables full
 
 
 @dataclass(slots=True)
 class Incoming:
-    """A state that is being collected, and the leader and session that it comes from."""
+    """A snapshot that is being received, and the leader and session that it comes from."""
 
     leader_id: str
     session: int
@@ -148,7 +139,7 @@ class Incoming:
     data: bytearray = field(default_factory=bytearray)  # at most `size` bytes
 
     def is_of(self, other: Incoming) -> bool:
-        """Are both the same state, from the same session and term?"""
+        """Return whether both are the same snapshot, from the same session and term."""
         return (self.leader_id, self.session, self.term, self.header, self.size, self.crc) == (
             other.leader_id,
             other.session,
@@ -160,10 +151,10 @@ class Incoming:
 
 
 class SnapshotReceiver:
-    """The follower's half.
+    """The follower's side.
 
-    - At most one state is collected, at most one is being installed.
-    - From the moment an install begins until it ends nothing is appended, synced or sealed here.
+    - At most one snapshot is being received or installed.
+    - During an installation nothing is appended, synced or sealed here.
     """
 
     def __init__(
@@ -175,11 +166,10 @@ class SnapshotReceiver:
         installed: Callable[[], None],
         found_snapshot: Callable[[], None],
     ) -> None:
-        """`is_idle`: is nothing being written?
+        """`is_idle` says whether nothing is being written.
 
-        `adopt`: the log starts over at that index, with the state that was loaded. `installed`: entries may
-        come.
-        `found_snapshot`: a log whose states were lost has one again, and its entries still.
+        `adopt` restarts the replica at an index, and `installed` lets it take entries again. `found_snapshot`
+        reports that a log whose snapshots were lost has one again.
         """
         self.installs = 0  # finished since the node started
         self._engine = context.engine
@@ -208,7 +198,7 @@ class SnapshotReceiver:
     def on_install(
         self, peer_id: str, session: int, term: int, message: InstallSnapshot, attachment: Buffer | None
     ) -> None:
-        """Take a piece of the leader's state, or its request how far this node has come. Raises BadFrame."""
+        """Handle a chunk, or the leader's request for the position. Raises BadFrame."""
         told = _incoming_of(peer_id, session, term, message)
         if self.is_installing:
             assert self._incoming is not None
@@ -228,20 +218,20 @@ class SnapshotReceiver:
                     self._begin(incoming)
 
     def deadline(self) -> float:
-        """Return when to look again whether an install can go on."""
+        """Return when to retry an installation."""
         return self._poll_at if self.is_installing else math.inf
 
     def tick(self, now: float) -> None:
-        """Finish an install that had no room."""
+        """Finish an installation that ran out of disk space."""
         self._poll_at = now + POLL_S
         if self._waits_for_space:
             self._waits_for_space = False
             self._finish()
 
     def _keep_log(self, incoming: Incoming) -> None:
-        """Put the state before this log's entries: those from base on stay, since they may be acknowledged.
+        """Put the snapshot before this log's entries, which are kept because they may be acknowledged.
 
-        It runs on the loop, which has nothing else to do until there is a state.
+        It runs on the event loop, which has nothing else to do without a snapshot.
         """
         base = incoming.header.base
         try:
@@ -264,7 +254,7 @@ class SnapshotReceiver:
         return self._raft_log.term_at(message.base - 1) == message.previous_term
 
     def _collect(self, told: Incoming, position: int, piece: Buffer) -> Incoming:
-        """Add the piece if it is the next one. Any other was added before, or will come again."""
+        """Add the chunk if it is the next one. Any other is a duplicate, or will be sent again."""
         incoming = self._incoming
         if incoming is None or not incoming.is_of(told):
             incoming = self._incoming = told
@@ -295,7 +285,7 @@ class SnapshotReceiver:
         self._worker.submit(partial(self._prepare, self._installation, state), self._prepared)
 
     def _prepare(self, installation: Installation, state: bytes) -> None:
-        """In the worker's thread. A state that cannot be loaded leaves the log as it was."""
+        """Load and write the snapshot, in the worker's thread. A failure leaves the log unchanged."""
         self._restore = self._load(installation.header.base, state)
         installation.prepare()
 
@@ -344,7 +334,7 @@ class SnapshotReceiver:
 
 
 def _incoming_of(peer_id: str, session: int, term: int, message: InstallSnapshot) -> Incoming:
-    """Return the state that a message announces, without data. Raises BadFrame."""
+    """Return the snapshot that a message announces, without data. Raises BadFrame."""
     if message.size > SNAPSHOT_BYTES_MAX:
         raise BadFrame(0, "snapshot size", SNAPSHOT_BYTES_MAX, message.size)
     if not 0 < message.previous_base < message.base:

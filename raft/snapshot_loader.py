@@ -1,18 +1,16 @@
-"""SnapshotLoader: finds the state that a replica begins with, and decides what to do if its own states are lost.
+"""Finds the snapshot that a replica starts from, and handles the loss of all its snapshots.
 
-A log that retention has shortened is of use only with a state: topics, producers and members as of its first
-entry. A node that has lost all of them still has its term, its vote and its entries, and each peer has the
-same files. So it starts, and until it has a state it
+Once retention has shortened a log, replay needs a snapshot. A node that has lost all of them still has its
+term, vote and entries, and its peers have the same files. So it starts, and until it has a snapshot it
 
-    asks      its peers for the newest state that it can use, and for the one that its log begins with, as for
-              any fenced file (Repairer). It takes a copy only if the peer's segment follows the
-              same entry, by term and chain
-    hears     a leader, so that it keeps up with the term, and takes no entries. If no peer has one of those
-              states, the leader's log begins later, and it sends its own (replication/snapshot_receiver.py)
-    refuses   all else. It does not know the members: it may have been removed, or majorities may be larger
-              than its configuration file says. So it neither votes nor stands
+- requests the newest usable one and the one at its log's start, as for any quarantined file (Repairer). It
+  accepts a copy only if the peer's segment follows the same entry, by term and chain.
+- follows the leader's term, but takes no entries. If no peer has those snapshots, the leader's log starts
+  later, and the leader sends its own.
+- neither votes nor campaigns. It does not know the membership: it may have been removed, or majorities may be
+  larger than its configuration file says.
 
-It saves nothing about the search: a crash at any moment leaves the file whole in its place, or missing.
+None of this is persisted: after a crash the file is either complete or missing.
 """
 
 from __future__ import annotations
@@ -32,10 +30,10 @@ SEARCHED_SEGMENTS: Final = 2  # for members, from the log's end: all of a long l
 
 
 class SnapshotLoader:
-    """Looks for a state in the log's directory: when the node starts, and after each repair.
+    """Looks for a snapshot in the log's directory, at startup and after each repair.
 
-    - `base`: the machine's state is as of the entry before; the log's first entry while there is no state.
-    - `is_lost`: there is no state to begin with.
+    - `base`: the first entry after the snapshot, or the log's first entry if there is none.
+    - `is_lost`: there is no snapshot to start from.
     """
 
     def __init__(self, node_id: str, raft_log: RaftLog, machine: Machine) -> None:
@@ -49,7 +47,7 @@ class SnapshotLoader:
         self.is_lost = False
 
     def restore(self) -> None:
-        """Give the machine the newest state, if there is one. Raises StateLost if no peer can have one."""
+        """Restore the newest snapshot, if there is one. Raises StateLost if there is no peer to ask."""
         found = self.look()
         if found is None:
             self._ask_peers()
@@ -59,7 +57,7 @@ class SnapshotLoader:
         self._raft_log.find_members(self.base, self._machine.membership)
 
     def look(self) -> tuple[int, bytes | None] | None:
-        """Return the newest state and its base, as Log.load_state does; None: all are lost."""
+        """Return the newest snapshot and its base; None if all are lost."""
         try:
             return self._log.load_state()
         except StateLost as lost:
@@ -67,7 +65,7 @@ class SnapshotLoader:
             return None
 
     def begin_at(self, base: int) -> None:
-        """The machine gets the state as of the entry before `base`, from wherever it came."""
+        """Record that the state machine now starts from a snapshot of the entries before `base`."""
         self.base = base
         if self._lost is not None:
             logger.warning("recovered a snapshot: resuming at entry %d", base)

@@ -1,4 +1,4 @@
-"""Syncer: makes entries durable, one sync at a time, away from the loop, each for all that waits."""
+"""Runs fdatasync in a worker thread. Each call covers all entries appended before it."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Syncer:
 
     @property
     def target(self) -> int:
-        """The last entry that the sync under way will prove; if there is none, the last durable one."""
+        """The last entry that the running fsync covers, or else the last durable one."""
         return self._ticket.target if self._ticket is not None else self._log.durable_index
 
     @property
@@ -58,23 +58,23 @@ class Syncer:
         return self._began
 
     def busy_s(self, now: float) -> float:
-        """How long the sync that is under way has taken."""
+        """Return how long the running fsync has taken."""
         return now - self._began if self._ticket is not None else 0.0
 
     def start(self) -> None:
-        """Begin a sync if one is due and none is under way."""
+        """Begin an fsync if one is due and none is running."""
         if self.deadline() <= self._clock():
             self.begin()
 
     def begin(self) -> None:
-        """Begin a sync, unless one is under way."""
+        """Begin an fsync, unless one is running."""
         if self._ticket is None:
             self._began = self._clock()
             self._ticket = self._log.begin_sync()
             self._worker.submit(self._run, self._done)
 
     def deadline(self) -> float:
-        """Return when the next sync is due; math.inf: there is nothing to sync, or one is under way."""
+        """Return when the next fsync is due; infinite if there is nothing to sync, or one is running."""
         if self._ticket is not None:
             return math.inf
         if self._log.durable_index >= self._raft_log.last_index:

@@ -1,8 +1,7 @@
-"""Transfer: hands leadership over on purpose.
+"""Leadership transfer (section 3.10 of Ongaro's dissertation).
 
-wait     the leader proposes nothing new until the target holds this log to its end, durably
-told     the leader has told the target to stand at once, past pre-vote
-done     another node leads; or the time has passed, or it cannot be: then the leader goes on as before
+The leader stops proposing until the target has its whole log. It then sends TimeoutNow, and the target
+campaigns without a PreVote. If that fails or times out, the leader resumes proposing.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ TransferOutcome = str | RaftError  # the new leader's id
 
 @dataclass(slots=True)
 class Attempt:
-    """One try to hand over."""
+    """One transfer."""
 
     target: str
     term: int
@@ -37,7 +36,7 @@ class Transfer:
     """At most one attempt at a time; each is resolved once, with the new leader's id or TransferFailed."""
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:
-        self.campaign_term = 0  # this node stands, in that term, because a leader told it to
+        self.campaign_term = 0  # the term in which this node campaigns after TimeoutNow
         self.in_progress = False  # then nothing may be proposed: the target has to reach the end of this log
         self._node_id = context.config.node_id
         self._engine = context.engine
@@ -52,7 +51,7 @@ class Transfer:
 
     @property
     def successor(self) -> str | None:
-        """The node that was told to stand, until it is heard to lead."""
+        """The node that was sent TimeoutNow, until it is known to lead."""
         return self._attempt.target if self._attempt is not None and self._attempt.told else None
 
     def not_leader(self) -> NotLeader:
@@ -88,11 +87,11 @@ class Transfer:
         self._wake()
 
     def deadline(self) -> float:
-        """Return when to give the attempt up."""
+        """Return when the transfer times out."""
         return self._attempt.deadline if self._attempt is not None else math.inf
 
     def tick(self, now: float) -> None:
-        """Tell the target to stand when it holds the whole log; give up when the time has passed."""
+        """Send TimeoutNow once the target has the whole log, or fail after the deadline."""
         attempt = self._attempt
         if attempt is None:
             return
@@ -103,7 +102,7 @@ class Transfer:
             self._fail(_why_not(attempt, leads=leads))
 
     def leads_now(self, leader_id: str, term: int) -> None:
-        """A node has been heard to lead, in that term."""
+        """Resolve the transfer, now that a leader of a later term is known."""
         attempt = self._attempt
         if attempt is None or term <= attempt.term:
             return
@@ -113,7 +112,7 @@ class Transfer:
             self._fail(f"{leader_id} was elected instead of {attempt.target}")
 
     def on_timeout_now(self, peer_id: str) -> None:
-        """A leader hands over to this node, which may vote."""
+        """Campaign at once, if the leader asks and this node is a voter."""
         if peer_id == self._engine.leader_id and self._members.is_voter(self._node_id):
             logger.info("term %d: %s is transferring leadership to this node", self._engine.term, peer_id)
             self.campaign_term = self._engine.term + 1

@@ -1,1 +1,1 @@
-"""Shared by all parts of a replica: errors, alarms, the host, the machine, timed work."""
+"""Types that all parts of a replica share: errors, alarms, messages, and the host and machine interfaces."""

@@ -1,4 +1,4 @@
-"""Alarms: problems of this node that an operator must know, raised and cleared here, shown in its status."""
+"""Alarms: the problems of this node that an operator must know about. Its status lists them."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from quorumlog.storage.log import Log
 logger = logging.getLogger(__name__)
 
 POLL_S: Final = 1.0
-FREE_BYTES_MIN: Final = 1 << 20  # beside the reserve: with less the alarm would come and go
+FREE_BYTES_MIN: Final = 1 << 20  # beyond the reserve; with less, the alarm would flap
 
 
 class Alarm(enum.StrEnum):
     """The kind of an alarm. The status shows it as text; the name of the file follows DAMAGE."""
 
-    DISK_FULL = "DISK_FULL"  # the node refuses writes until there is room
+    DISK_FULL = "DISK_FULL"  # the node refuses writes until space is freed
     DAMAGE = "DAMAGE"  # a file failed a check: its entries are not served until it is repaired
     REFUSED = "REFUSED"  # a member refuses this node (its directory, or it was removed); the log says why
     DISK_STALLED = "DISK_STALLED"  # a sync of the log does not return
     OVERLOADED = "OVERLOADED"  # messages between the nodes are so late that election timeouts are longer
-    LOOP_BLOCKED = "LOOP_BLOCKED"  # the event loop stood still: see shell/loop_watch.py
+    LOOP_BLOCKED = "LOOP_BLOCKED"  # the event loop was blocked: see event_loop.py
     CLEANER_BLOCKED = "CLEANER_BLOCKED"  # the leader cannot delete what it should; the cause follows
     KEY_MISSING = "KEY_MISSING"  # the node lacks the key that encrypts new records
     KEY_NOT_SHARED = "KEY_NOT_SHARED"  # encryption cannot begin: a member may lack the leader's first key
@@ -38,7 +38,7 @@ class Alarm(enum.StrEnum):
 
 
 class Alarms:
-    """The alarms that are raised at one node. Each is logged when it begins and when it ends."""
+    """One node's active alarms. Raising or clearing one is logged."""
 
     def __init__(self, log: Log) -> None:
         self.raised: set[str] = set()
@@ -49,10 +49,10 @@ class Alarms:
         self._unsealed: dict[str, Damaged] = {}  # by file name: found by the sender, in files not sealed yet
         self._unsealed_seen: set[str] = set()
         self._poll_at = 0.0
-        self._lacks_descriptors = False  # why the last write found no room
+        self._lacks_descriptors = False  # why the last write failed
 
     def ensure_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
-        """Is there room for `count` more entries? Asked before the engine hears of them."""
+        """Reserve disk space for `count` entries. Return False, and raise the alarm, if there is none."""
         try:
             self._log.ensure_space(payload_size, rolls, count=count)
         except NoSpace as error:
@@ -62,9 +62,9 @@ class Alarms:
         return True
 
     def ensure_follower_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
-        """As `ensure_space`, with half of the reserve.
+        """Like `ensure_space`, but it may use half of the reserve.
 
-        Equal disks then fill up at the leader first, and its urgent entries still reach a majority.
+        With equal disks the leader then fills up first, and its urgent entries still reach a majority.
         """
         if self.ensure_space(payload_size, count, rolls=rolls):
             return True
@@ -72,7 +72,7 @@ class Alarms:
         return fits and self.ensure_urgent_space(payload_size, count, rolls=rolls)
 
     def ensure_urgent_space(self, payload_size: int = 0, count: int = 1, *, rolls: bool) -> bool:
-        """Is there room for `count` more entries, the reserve included?"""
+        """Like `ensure_space`, but it may use the whole reserve."""
         try:
             self._log.ensure_space(payload_size, rolls, count=count, urgent=True)
         except NoSpace as error:
@@ -81,7 +81,7 @@ class Alarms:
         return True
 
     def disk_full(self, error: NoSpace) -> None:
-        """A write found no room on the disk, or no descriptor for a new file."""
+        """Record that a write found no disk space, or no descriptor for a new file."""
         lacked, self._lacks_descriptors = self._lacks_descriptors, lacks_descriptors(error)
         if self._lacks_descriptors:
             if not lacked:
@@ -93,13 +93,13 @@ class Alarms:
             self._changed()
 
     def refusal(self) -> errors.NotProposed:
-        """Return the error for a proposal that found no room. Clients retry Busy."""
+        """Return the error for a proposal that could not be written. Clients retry Busy."""
         if self._lacks_descriptors:
             return errors.Busy("the leader has no file descriptor left for its log")
         return errors.NoSpace("the leader's disk is full")
 
     def space_available(self) -> None:
-        """A write found room on the disk."""
+        """Record that a write found disk space."""
         self._lacks_descriptors = False
         if Alarm.DISK_FULL in self.raised:
             logger.warning("disk space is available again: accepting writes")
@@ -128,18 +128,16 @@ class Alarms:
             self.lower(alarm, "the cause is resolved")
 
     def damage(self, error: Damaged) -> None:
-        """The leader met a bad frame. It never sends one: the peer waits for the repair, or for another
-        leader.
+        """Record a corrupt frame that the leader read. It is never sent: the peer waits for a repair.
 
-        The log has fenced a sealed file already. A file that is still written to cannot be repaired: it is
-        noted until it is sealed.
+        The log has already quarantined a sealed file. An active file cannot be repaired until it is sealed.
         """
         file = None if isinstance(error, Unreadable) else SealedFile.named(error.file)
         if file is not None and file.suffix == "log" and not self._log.is_sealed(file.base):
             self._unsealed.setdefault(error.file, error)
 
     def deadline(self) -> float:
-        """Return when to look again: at once if there is new damage."""
+        """Return when to check again: at once after new corruption."""
         if self._log.fenced is not self._fenced or self._unsealed.keys() != self._unsealed_seen:
             return -math.inf
         if any(self._is_sealed(name) for name in self._unsealed):
@@ -147,14 +145,14 @@ class Alarms:
         return self._poll_at if Alarm.DISK_FULL in self.raised else math.inf
 
     def tick(self, now: float) -> None:
-        """Raise and clear alarms as things are now."""
+        """Bring the disk and corruption alarms up to date."""
         if Alarm.DISK_FULL in self.raised and now >= self._poll_at:
             self._poll_at = now + POLL_S
             self._check_space()
         self._check_corruption()
 
     def _check_space(self) -> None:
-        """There may be room again, though no write has asked for it since."""
+        """Clear DISK_FULL if space was freed, even if nothing has been written since."""
         try:
             self._log.check_room(FREE_BYTES_MIN)
         except NoSpace:

@@ -1,14 +1,14 @@
 """Errors of the replication layer, by what the caller can do.
 
     RaftError
-      NotProposed          surely not applied: try again, elsewhere or later
+      NotProposed          certainly not applied: try again, elsewhere or later
         NotLeader            ask the leader that it names, if any
         Dropped              another leader's entry took the place
-        Busy                 too much is waiting here
+        Busy                 the queue of proposals is full
         Unsupported          the log's feature level is too low for the command
         NoSpace              the disk is full (storage's error, translated)
         Stopping             this node is shutting down
-        TransferFailed       leadership stays, or went to another node than the caller named
+        TransferFailed       leadership did not move, or moved to another node than the target
         MembershipRefused    the members cannot change so, or not now
         NotConfirmed         no majority confirmed the leader: the newest entries are not known
       OutcomeUnknown       may or may not have been applied: only an idempotent repeat is safe
@@ -26,7 +26,7 @@ EXIT_TOO_OLD = 1  # the log needs a newer version; the same code as when a node 
 EXIT_BUG = 70  # internal error, an invariant does not hold (sysexits: EX_SOFTWARE)
 EXIT_DIRECTORY_GONE = 72  # the data directory was deleted or moved under the node (EX_OSFILE)
 EXIT_SYNC_FAILED = 74  # fsync failed: the state of the disk is unknown (EX_IOERR)
-EXIT_DAMAGED = 75  # a file that a vote or a commit rests on is damaged
+EXIT_DAMAGED = 75  # a file that votes or commits depend on is corrupt
 
 # Advice for the last one: the node cannot repair itself safely.
 WHEN_DAMAGED = (
@@ -46,7 +46,7 @@ class RaftError(Exception):
 
 
 class NotProposed(RaftError):
-    """The command was surely not applied and never will be."""
+    """The command was not applied, and never will be."""
 
 
 class NotLeader(NotProposed):
@@ -84,7 +84,7 @@ class TransferFailed(NotProposed):
 
 
 class MembershipRefused(NotProposed):
-    """The members cannot change so, or not now; the message says why."""
+    """The membership change is invalid, or not possible now; the message says why."""
 
 
 class NotConfirmed(NotProposed):
@@ -96,11 +96,11 @@ class OutcomeUnknown(RaftError):
 
 
 class DamagedHardState(RaftError):
-    """The term file is missing, unreadable or another's: the node refuses to start, it could vote twice."""
+    """The term file is missing, corrupt or another directory's, so the node could vote twice."""
 
 
 class Forgotten(DamagedHardState):
-    """The directory knows less than it once confirmed to a peer: the node must not take part with it."""
+    """The data directory is stale: it lacks entries or votes that it confirmed to a peer."""
 
 
 class Fatal(Exception):
@@ -112,9 +112,7 @@ class Fatal(Exception):
 
 
 def fail(error: BaseException) -> NoReturn:
-    """Raise Fatal for an error that a worker's thread met: the disk failed, a file is damaged, or it is a
-    bug.
-    """
+    """Raise Fatal for a worker thread's error: a disk failure, corruption, or a bug."""
     if isinstance(error, SyncFailed):
         raise Fatal(EXIT_SYNC_FAILED, f"fsync failed, the state of the disk is unknown: {error}") from error
     if isinstance(error, Damaged):

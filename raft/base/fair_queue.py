@@ -1,4 +1,4 @@
-"""FairQueue: what several owners put in comes out in turns, so that none waits for all that another has."""
+"""A queue whose owners take turns, so that one owner's backlog does not delay the others."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Generic, Protocol, TypeVar
 
 
 class Item(Protocol):
-    """What the queue has to know."""
+    """An item with a size."""
 
     size: int  # in bytes
 
@@ -17,11 +17,10 @@ _Item = TypeVar("_Item", bound=Item)
 
 
 class FairQueue(Generic[_Item]):
-    """See the module.
+    """Round-robin over one FIFO queue per owner.
 
-    - The items of one owner keep their order. With one owner the first to come is the first to go.
-    - In its turn an owner takes out `turn_bytes`, and what is left of its last item.
-    - What has no owner ("") goes first.
+    - A turn ends after the item that reaches `turn_bytes`.
+    - Items without an owner ("") go first.
     """
 
     def __init__(self, turn_bytes: int) -> None:

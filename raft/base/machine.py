@@ -17,22 +17,22 @@ class Machine(Protocol):
     """
 
     def restore(self, base: int, state: bytes | None) -> None:
-        """Take the state as of `base - 1` (None: there is no entry before); entries from `base` on follow."""
+        """Load the snapshot as of `base - 1`; None means an empty state. Entry `base` comes next."""
 
     def load(self, base: int, state: bytes) -> Callable[[], None]:
-        """Read a state as `restore` does, but change nothing yet; calling the result does.
+        """Parse a snapshot, and return a function that restores it.
 
-        It runs in any thread, since reading a large state takes too long for the loop.
+        It may run in any thread, since parsing a large snapshot takes too long for the event loop.
         """
 
     def begin_segment(self, base: int) -> Sealable | None:
-        """Entry `base` starts a segment and is about to be applied: freeze the view of the one before.
+        """Freeze the previous segment's offset index, before entry `base` starts a new segment.
 
-        Returns None if there is nothing to seal, since replay begins at `base`.
+        Returns None if there is nothing to seal, because replay begins at `base`.
         """
 
     def sealed(self, base: int) -> None:
-        """The files of segment `base` are durable: the frozen view in memory may go."""
+        """Release the in-memory offset index of segment `base`, whose files are now durable."""
 
     def apply(self, frame: Frame) -> Sequence[object]:
         """Apply one committed entry; one result per command in it, in order (none for a no-op)."""
@@ -58,7 +58,7 @@ class Machine(Protocol):
         """Base of the first segment that retention keeps, by agreement; 0: all. Part of the state."""
 
     def may_archive(self, origin: tuple[int, int]) -> bool:
-        """Can an entry still name an archive file whose header has that origin?"""
+        """Return whether a future entry can still refer to an archive file with that origin."""
 
     @property
     def membership(self) -> bytes:

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class PeerIdentity:
-    """The process, its data directory, and how much that directory knows."""
+    """A process, its data directory, and how far that directory's log and term reach."""
 
     directory_id: bytes
     term: int  # 0: no election has reached it, and its log is empty
     configuration: int = 0  # raft index of the newest configuration in its log, committed or not
-    incarnation: int = 0  # which process on that directory; see engine/hard_state.py
+    incarnation: int = 0  # which process on that directory; see hard_state.py
     durable_index: int = 0  # last entry that was durable in its log when the session began
     feature_level: int = 1  # the highest that it knows
     birth_id: bytes = b""  # its cluster among all of that name, or the origin; empty: it does not know yet

@@ -22,7 +22,7 @@ from quorumlog.raft.base.histogram import Histogram
 
 
 class Stage(enum.StrEnum):
-    """See the module."""
+    """A phase of a write on the leader."""
 
     QUEUE = "queue"
     SYNC = "sync"
@@ -48,7 +48,7 @@ UNTIMED: Final = EntryTimes()  # of what no stage was noted of
 
 
 class Stages:
-    """See the module. A new leadership starts over."""
+    """The timestamps of this leadership's entries, and histograms of their stages."""
 
     def __init__(self, clock: Callable[[], float], node_id: str) -> None:
         """`node_id`: this node's."""
@@ -73,7 +73,7 @@ class Stages:
         return self._total
 
     def reset(self) -> None:
-        """A leadership begins, or ends."""
+        """Discard the entries in flight, when a leadership begins or ends."""
         self._appended.clear()
         self.newest = None
 
@@ -96,7 +96,7 @@ class Stages:
             times.committed_s = times.committed_s or self._clock()
 
     def applied(self, index: int) -> EntryTimes:
-        """An entry was applied, or lost its place: return its times."""
+        """Return the times of an entry that was applied or replaced."""
         times = self._appended.pop(index, None) or EntryTimes()
         times.applied_s = self._clock()
         return times

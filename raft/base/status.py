@@ -11,7 +11,7 @@ from quorumlog.raft.base.stages import Stage
 
 
 class Role(enum.StrEnum):
-    """A node's part in its term."""
+    """A node's role in its term."""
 
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
@@ -28,7 +28,7 @@ class Leadership:
 
     @property
     def leads(self) -> bool:
-        """Is this node the leader?"""
+        """Whether this node is the leader."""
         return self.role is Role.LEADER
 
 
@@ -53,7 +53,7 @@ class PeerState:
 
 @dataclass(frozen=True, slots=True)
 class ScrubStatus:
-    """How far the scrubber has come."""
+    """The scrubber's progress."""
 
     bytes_done: int  # of the current walk; 0: there is none
     bytes_total: int  # of sealed log files; 0: there is no walk

@@ -1,1 +1,1 @@
-"""Work beside replication: on files, away from the event loop, and on the peers' confirmations."""
+"""Background work beside replication: sealing, checking, repairing and deleting files, and disk health."""

@@ -1,11 +1,9 @@
-"""ArchiveKeeper: lets this node have the archive files that the nodes have agreed upon, and no others.
+"""Keeps exactly the archive files that the log refers to. The Repairer fetches the missing ones.
 
-A file that is missing is fetched as a damaged one is: by the Repairer.
-
-A file that no entry names may still be named: the entry may be on its way, or this node may not have applied
-it yet. But each file says which others it was made to replace. When those have been replaced by something
-else, it can never be named any more, and goes. Until then the file is *unpublished*, and the node reports it
-to the leader. If the attempt that wrote it was abandoned, the leader's cleaner proposes such a replacement.
+A file that no applied entry refers to may still be needed by a later entry. Each file records which files it
+was written to replace; once something else has replaced those, it is obsolete and is deleted. Until then it
+is *unpublished*, and the node reports it to the leader. If the attempt that wrote it was abandoned, the
+leader's cleaner proposes such a replacement.
 """
 
 from __future__ import annotations
@@ -27,7 +25,7 @@ _READ_FILES: Final = 256  # in one job of the worker, which also seals segments
 
 
 class ArchiveKeeper:
-    """See the module."""
+    """Finds missing, unpublished and obsolete archive files, once a second."""
 
     def __init__(self, context: ReplicaContext) -> None:
         self._archive = context.log.archive
@@ -53,7 +51,7 @@ class ArchiveKeeper:
         return self._poll_at
 
     def tick(self, now: float) -> None:
-        """See which files are missing, and which are of no use."""
+        """Mark the missing files, delete the obsolete ones, and report the unpublished ones."""
         self._poll_at = now + POLL_S
         archive = self._archive
         lacking, unlisted, named_index = archive.differences
@@ -71,7 +69,7 @@ class ArchiveKeeper:
         self._durability.wanted_index = max((named_index, *self._useless_since.values()))
 
     def on_hold(self, peer_id: str, message: HoldFiles) -> None:
-        """A leader wants this node to have some files. Say which of them are here, and fetch the others."""
+        """Tell the leader which of the requested files are here, and fetch the others."""
         self._offered = dict.fromkeys(message.files, self._clock() + WANTED_S)
         self._poll_at = self._clock()
         self._wake()
@@ -84,7 +82,7 @@ class ArchiveKeeper:
             self._unpublished[topic_id] = max(replaces, self._unpublished.get(topic_id, 0))
 
     def take_unpublished(self) -> dict[int, int]:
-        """See ReplicatedLog."""
+        """Return and clear the reported topics, each with the newest entry that its files replace."""
         taken, self._unpublished = self._unpublished, {}
         return taken
 
@@ -101,7 +99,7 @@ class ArchiveKeeper:
             self._network.send(leader_id, PeerMessage(term=self._engine.term, files_held=report))
 
     def _useless(self, unlisted: Iterable[int]) -> Sequence[int]:
-        """Return the files that no entry can name any more, if what decided so is on this node's disk."""
+        """Return the obsolete files, once the entry that made them so is durable here."""
         applied = self._raft_log.applied_index
         useless = [file for file in unlisted if file not in self._offered and not self._may_be_named(file)]
         self._useless_since = {file: self._useless_since.get(file, applied) for file in useless}

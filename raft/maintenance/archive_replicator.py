@@ -1,6 +1,6 @@
-"""ArchiveReplicator: brings new archive files to the other nodes before an entry names them.
+"""Replicates new archive files to a majority before an entry refers to them.
 
-From that entry on all nodes read the files in place of the log. So most of them must have them by then.
+From that entry on, all nodes read the files instead of the log.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class _Replication:
 
 
 class ArchiveReplicator:
-    """See the module. One call at a time."""
+    """Asks the peers to fetch a set of files, and waits for them. One set at a time."""
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:
         self._node_id = context.config.node_id
@@ -81,7 +81,7 @@ class ArchiveReplicator:
                     self._network.send(peer_id, message)
 
     def on_held(self, peer_id: str, message: FilesHeld) -> None:
-        """A peer says which files it has."""
+        """Record which files a peer has."""
         spread = self._replication
         if spread is None:
             return

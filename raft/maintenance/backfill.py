@@ -1,8 +1,8 @@
-"""Backfiller: fetches the segments that a new node lacks.
+"""Fetches the old segments that a new node lacks.
 
-A new node of a long log begins with a state near its end (replication/snapshot_sender.py), so it takes part
-in minutes and need not apply years of entries. It stays a learner until it has the segments before, which it
-copies from its peers, the newest first. They join its log in runs, each of which begins with a state.
+A new node of a long log starts from a recent snapshot, so it need not apply years of entries. It remains a
+learner until it has copied the older segments from its peers, newest first. They are added to its log in
+runs, each of which starts with a snapshot.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ RETRY_S: Final = 10.0  # after no peer could help, or the disk was full
 
 
 class Backfiller:
-    """See the module. `tick`, `on_chunk` and the worker's callbacks come on one thread."""
+    """Copies runs of segments. `tick`, `on_chunk` and the worker's callbacks share one thread."""
 
     def __init__(self, context: ReplicaContext, is_installing: Callable[[], bool]) -> None:
-        """`is_installing`: is the whole log being replaced?"""
+        """`is_installing` says whether a snapshot is replacing the log."""
         self._context = context
         self._log = context.log
         self._sessions = context.peers.sessions
@@ -44,7 +44,7 @@ class Backfiller:
         self._is_stopped = False
 
     def stop(self) -> None:
-        """Begin nothing more, and follow up on nothing."""
+        """Abandon the current run, and start no other."""
         self._is_stopped = True
         self._runner.stop()
 
@@ -57,7 +57,7 @@ class Backfiller:
         return self._next_at
 
     def tick(self, now: float) -> None:
-        """Go on, give up on a peer that does not answer."""
+        """Start the next run, or give up on an unresponsive peer."""
         self._runner.tick(now)
         if not self._runner.is_running and self.deadline() <= now:
             self._runner.begin(self._complete() if self._context.lacks_files else self._give_up())
@@ -67,7 +67,7 @@ class Backfiller:
         self._next_at = -math.inf
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
-        """Take a reply; drop one that has no request."""
+        """Handle a reply, unless it was not requested."""
         self._runner.on_chunk(peer_id, chunk, attachment)
 
     def _ended(self, has_joined: bool) -> None:
@@ -98,7 +98,7 @@ class Backfiller:
         return True
 
     def _give_up(self) -> Script:
-        """Remove what has come in vain."""
+        """Delete the files of an abandoned run."""
         front, self._front = self._front, None
         if front is not None:
             yield front.discard

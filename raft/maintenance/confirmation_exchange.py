@@ -1,7 +1,7 @@
-"""ConfirmationExchange: how nodes learn what their peers' directories have confirmed, and detect a loss.
+"""Shares what each data directory has confirmed, so that any node can detect a stale one.
 
-Every node takes it down at handshakes; the leader also from replies, and tells all members once a second:
-they may meet a peer whose past only this leader knows.
+Every node records this at handshakes. The leader also records it from replies, and broadcasts it once a
+second, since a member may meet a peer whose history only the leader knows.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ BROADCAST_S: Final = 1.0  # how often a leader tells the others
 
 
 class ConfirmationExchange:
-    """See the module. `confirmations`: the records that this node has."""
+    """Updates `confirmations` from handshakes, replies and the leader's broadcasts."""
 
     def __init__(self, context: ReplicaContext, leader: Leader, confirmations: Confirmations) -> None:
         self.confirmations = confirmations
@@ -37,11 +37,11 @@ class ConfirmationExchange:
         self._broadcast_at = 0.0
 
     def deadline(self) -> float:
-        """Return when to tell the others."""
+        """Return when to broadcast."""
         return self._broadcast_at if self._leader.leads_others else math.inf
 
     def tick(self, now: float) -> None:
-        """Tell the others."""
+        """Broadcast the records."""
         self._broadcast_at = now + BROADCAST_S
         confirmed = self.record_progress()
         for peer_id in sorted(self._peers.sessions) if confirmed else ():
@@ -49,7 +49,7 @@ class ConfirmationExchange:
             self._network.send(peer_id, PeerMessage(term=self._engine.term, confirmations=message))
 
     def record_progress(self) -> list[Confirmed]:
-        """As the leader, note what the members have confirmed by now; return it, with this node's own."""
+        """On the leader, record the peers' progress. Return all records, with this node's own."""
         if not self._engine.is_leader:
             return []
         term, leader = self._engine.term, self._leader
@@ -70,12 +70,12 @@ class ConfirmationExchange:
         return [*self.confirmations.to_wire(), encode(self._config.directory_id, own)]
 
     def why_stale(self, identity: PeerIdentity) -> str | None:
-        """Why a peer knows less than its directory once confirmed, by its Hello; None: it does not."""
+        """Return why a peer's Hello shows that its directory is stale; None if it does not."""
         self.record_progress()
         return self.confirmations.why_stale(identity)
 
     def session_opened(self, peer_id: str, identity: PeerIdentity) -> None:
-        """A session with the peer has begun."""
+        """Record a peer's Hello, and log entries that it lost under a weak sync policy."""
         if (lost := self.confirmations.take_loss(identity)) is not None:
             logger.error(
                 "%s has lost entries %d to %d, which its disk had confirmed: "
@@ -87,5 +87,5 @@ class ConfirmationExchange:
         self.confirmations.add(identity.directory_id, met)
 
     def on_message(self, message: ConfirmationsMessage) -> bool:
-        """Take the leader's records. True: a connected peer has forgotten, and its session must end."""
+        """Merge the leader's records. Return whether they show that a connected peer is stale."""
         return self.confirmations.take(message.confirmed, self._peers.identities.values())

@@ -61,7 +61,7 @@ def load(files: FileSystem, path: Path) -> list[Confirmed]:
 
 
 def restamp(files: FileSystem, path: Path) -> None:
-    """Write the file again, if there is one, with its own stamp. Raises OSError, SyncFailed."""
+    """Rewrite the file, if it exists, with its current inode and birth time. Raises OSError, SyncFailed."""
     if files.exists(path):
         replace_file(files, path, partial(encode, load(files, path)))
 
@@ -108,9 +108,7 @@ RETRY_S: Final = 1.0  # after the disk was full
 
 
 class ConfirmationWriter:
-    """Reads the file when the node starts, and writes it in the thread that seals; at most one write is under
-    way.
-    """
+    """Loads the file at startup, and rewrites it in the sealing thread."""
 
     def __init__(self, context: ReplicaContext, confirmations: Confirmations) -> None:
         self.busy = False
@@ -132,7 +130,7 @@ class ConfirmationWriter:
         return self._retry_at if is_needed and not self.busy else math.inf
 
     def tick(self, now: float) -> None:
-        """Write."""
+        """Start a write."""
         base = self._log.bases[-1]
         self.busy = True
         self._confirmations.is_urgent = False

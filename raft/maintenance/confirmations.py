@@ -1,17 +1,15 @@
-"""Confirmations: what the data directories of peers have confirmed, as this node knows it. No I/O, no clock.
+"""What the peers' data directories have confirmed, for detecting stale ones. No I/O, no clock.
 
-A vote and a copy count because the directory behind them remembers its term, and every entry that it called
-durable. A directory that was put back to an older state does not remember, and nothing in it says so. So its
-peers keep what it has confirmed. At the handshake it says what it has; if that is less, it has forgotten, and
-they refuse it for good.
+Raft relies on a node remembering its term and its acknowledged entries. A directory that was restored to an
+older state does not, and cannot tell. So its peers record what it has confirmed. If its handshake reports
+less, it is stale, and they refuse it permanently.
 
-An entry counts as confirmed if the directory's own fdatasync covered it and it is committed; others may be
-truncated. Only entries that were committed under the sync policy `always` are held against a node: they are
-on the disks of a majority, so no power cut takes them back. Under `interval` and `os` one may, and a node
-that still has them then gives way to those that do not: the log reports such a loss, and the node stays.
+An entry counts as confirmed if the directory has fsynced it, and it was committed under the sync policy
+`always`. Under `interval` and `os`, a power failure can remove committed entries from a majority, and a node
+that still has them must discard them. That loss is logged, and the node remains a member.
 
-A process forgets nothing while it runs. So its Hello is compared only with what earlier processes on the
-directory have confirmed: the incarnation tells them apart. It also reveals a copy that was started since.
+A running process loses nothing, so its Hello is compared only with earlier processes on the directory. The
+incarnation tells them apart, and also reveals a copy that has been started since.
 """
 
 from __future__ import annotations
@@ -35,13 +33,13 @@ class Record:
     weak_index: int = 0  # synced there and committed, under any policy
 
     def is_copy(self, identity: PeerIdentity) -> bool:
-        """Is that process another one than the one met last, and not started later?"""
+        """Return whether a process differs from the last known one without having started later."""
         return identity.incarnation != self.incarnation and _starts(identity.incarnation) <= _starts(
             self.incarnation
         )
 
     def why_stale(self, identity: PeerIdentity) -> str | None:
-        """Why a later process on the directory has forgotten some of this; None: it has not."""
+        """Return why a later process on the directory is stale; None if it is not."""
         if _starts(identity.incarnation) <= _starts(self.incarnation):
             return None
         if identity.term < self.term:
@@ -69,7 +67,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The reason, for people, why a process has forgotten what its directory confirmed."""
+    """A process that was found stale, and the reason to show."""
 
     incarnation: int
     why: str
@@ -78,11 +76,10 @@ class Verdict:
 class Confirmations:
     """The records, by directory id.
 
-    - A record never says less than before, except for `weak_index` after a reported loss.
-    - `forgotten`: the last process on each directory that knew less than an earlier one had confirmed. An old
-      image may run as a clone beside the node itself, with its directory id: the verdict is on the clone
-      alone.
-    - At most one for each member, or a few while its name is not bound to a directory.
+    - A record never decreases, except for `weak_index` after a reported loss.
+    - `forgotten` has the last stale process of each directory. An old image may run as a clone beside the
+      original, with the same directory id; only the clone is refused.
+    - There is one record per member, or a few while its id is not bound to a directory.
     """
 
     def __init__(self, own_directory_id: bytes) -> None:
@@ -96,7 +93,7 @@ class Confirmations:
         return self._records
 
     def add(self, directory_id: bytes, record: Record) -> None:
-        """Take a record of a directory, from any source."""
+        """Merge a record of a directory."""
         if directory_id == self._own:
             return
         known = self._records.get(directory_id)
@@ -105,7 +102,7 @@ class Confirmations:
         self._records[directory_id] = joined
 
     def why_stale(self, identity: PeerIdentity) -> str | None:
-        """Why a node has forgotten what its directory confirmed, by its Hello just now; None: it has not."""
+        """Return why a new Hello shows that a directory is stale; None if it does not."""
         if (verdict := self.why_refuse(identity)) is not None:
             return verdict
         known = self._records.get(identity.directory_id)
@@ -123,11 +120,11 @@ class Confirmations:
         return None
 
     def why_refuse(self, identity: PeerIdentity) -> str | None:
-        """Return why this process, or an earlier one on its directory, has forgotten; None: neither has.
+        """Return why this process, or an earlier one on its directory, was found stale; otherwise None.
 
-        A later process may have got the lost entries from others, but not the lost votes: the verdict stays.
-        Unless another process was met that was started as often, or more often: then this one may descend
-        from it, and has to show what it knows.
+        A later process may have fetched the lost entries, but not the lost votes, so the verdict stands. The
+        exception is a directory with another known process that was started at least as often: this one may
+        descend from that, and is checked on its own.
         """
         verdict, known = self.forgotten.get(identity.directory_id), self._records.get(identity.directory_id)
         if verdict is None or identity.incarnation == verdict.incarnation:
@@ -152,7 +149,7 @@ class Confirmations:
         return identity.durable_index + 1, known.weak_index
 
     def keep_members(self, members: Mapping[str, Member]) -> None:
-        """Forget directories that can never count again, by a configuration that is committed."""
+        """Forget the directories that a committed membership excludes for good."""
         self._records = {
             directory_id: record
             for directory_id, record in self._records.items()
@@ -165,10 +162,7 @@ class Confirmations:
         return [encode(directory_id, self._records[directory_id]) for directory_id in sorted(self._records)]
 
     def take(self, messages: Iterable[Confirmed], identities: Iterable[PeerIdentity] = ()) -> bool:
-        """Take records that another node, or an earlier process, has kept.
-
-        True: of those that there are sessions with, one is now known to have forgotten.
-        """
+        """Merge records from a peer or the file. Return whether they show that a connected peer is stale."""
         present = {identity.directory_id: identity for identity in identities}
         is_new = False
         for message in messages:

@@ -1,11 +1,9 @@
-"""Compares how long the leader and its followers take to make the same entries durable.
-
-Transfers leadership away from a full or persistently slow disk. disk_watch.py handles a hung one.
+"""Transfers leadership away from a full or persistently slow disk. disk_watch.py handles a hung one.
 
 The leader transfers only if the other voters form a majority without it, and their disks are better:
 
     full   a write found no space here, and they report space for the largest entry
-    slow   they make the same entries durable much sooner (sync_comparison.py)
+    slow   they make the same entries durable much sooner
 
 So leadership stays where it is if all disks are alike. A fault can also follow the leader's role: its extra
 I/O may slow any disk, and free space does not show a quota. Such transfers back off exponentially.

@@ -1,14 +1,14 @@
-"""DiskWatch: notices a disk whose sync does not return.
+"""Detects an fsync that does not return.
 
-A leader whose fdatasync hangs hears its followers and is heard by them, so no election would ever replace it,
-and yet it acknowledges nothing. So each node watches its own sync:
+A leader with a hung disk still exchanges heartbeats, so no election would replace it, yet it acknowledges
+nothing. Each node therefore times its own fsync:
 
-    half the limit   the alarm DISK_STALLED, on every node
-    the limit        a leader hands over, if a majority of the others holds the entries that it cannot sync;
-                     if that fails, it falls silent: the others elect one of them
-    until it ends    the node does not stand in elections
+    half the limit   it raises the alarm DISK_STALLED
+    the limit        a leader transfers leadership if a majority of the others has the entries; if that fails,
+                     it stops its heartbeats to force an election
+    until it ends    the node does not campaign
 
-Without that majority the leader goes on: another one could acknowledge no more than this one.
+Without that majority the leader stays, since no other could acknowledge more.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ POLL_S: Final = 0.1  # how often it is looked at, once half the limit has passed
 
 
 class DiskWatch:
-    """See the module."""
+    """Raises the alarm for a stalled fsync, and gives up leadership."""
 
     def __init__(self, context: ReplicaContext, leader: Leader, transfer: Transfer, syncer: Syncer) -> None:
         self._alarms = context.alarms
@@ -47,7 +47,7 @@ class DiskWatch:
 
     @property
     def is_stalled(self) -> bool:
-        """Has the sync that is under way taken longer than the limit?"""
+        """Whether the running fsync has exceeded the limit."""
         return self._syncer.busy_s(self._clock()) >= self._limit_s
 
     def deadline(self) -> float:

@@ -1,4 +1,4 @@
-"""Maintenance: seals, checks, repairs and drops files, and keeps what the directories of peers have confirmed."""
+"""Connects the background tasks that seal, check, repair and delete files."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class DirectoryWatch:
 
 
 class Maintenance:
-    """See the module. `parts`: those with timed work, by name."""
+    """Owns the background tasks. `parts` has those with timed work, by name."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class Maintenance:
         is_installing: Callable[[], bool],
         leader_commit: Callable[[], int],
     ) -> None:
-        """`repaired`: a damaged file is whole again. `is_installing`: is the whole log being replaced?"""
+        """`repaired` is called after each repair. `is_installing` says whether the log is being replaced."""
         self.confirmations = Confirmations(context.config.directory_id)
         self.exchange = ConfirmationExchange(context, leader, self.confirmations)
         self.retention = Retention(context, leader, cluster_clock)
@@ -82,7 +82,7 @@ class Maintenance:
 
     @property
     def is_writing(self) -> bool:
-        """Is a file being sealed or dropped?"""
+        """Whether a file is being sealed or deleted."""
         return self.sealer.busy or self.retention.busy
 
     def peer_connected(self) -> None:
@@ -101,17 +101,17 @@ class Maintenance:
         self.archive_keeper.on_held(message)
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
-        """Take a piece of a file that was asked for."""
+        """Handle a requested chunk of a file."""
         self.repairer.on_chunk(peer_id, chunk, attachment)
         self.backfiller.on_chunk(peer_id, chunk, attachment)
 
     def reset(self) -> None:
-        """The log or its state was replaced: forget the segments to seal, and end the scrubber's walk."""
+        """Forget the segments to seal and the scrubber's pass, after a snapshot has replaced the log."""
         self.sealer.clear()
         self.scrubber.abandon()
 
     def stop(self) -> None:
-        """Begin nothing more."""
+        """Start no further work."""
         self.scrubber.stop()
         self.repairer.stop()
         self.backfiller.stop()

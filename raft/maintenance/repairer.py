@@ -1,18 +1,14 @@
-"""Repairer: replaces damaged sealed files by good copies from other nodes, while everything else goes on.
+"""Replaces corrupt sealed files with copies from peers, and fetches missing archive files.
 
-An archive file that has not come here yet is fetched in the same way.
+It repairs one file at a time, newest segment first, since a log file is checked against its successor:
 
-It repairs one file at a time, the newest segment first, since a log file is checked against the one that
-follows it:
+    recheck  read the file again, in case the error was transient; an entry index is rebuilt from its log
+    fetch    request it from one peer, chunk by chunk, into a temporary file
+    verify   check the whole copy as the scrubber would: frames, the chain on both sides, checksums and size
+    install  make it durable, rename it over the corrupt file, and lift the quarantine
 
-    look    check the file once more: a misread file is good, and the log can make an index
-    fetch   ask one peer, piece by piece, one under way; the pieces go to a file of another name
-    check   the whole copy, as the scrubber would: every frame, the chain on both sides, checksums, size
-    install make it durable, rename it into the place of the damaged one, lift the fence
-
-If a peer does not answer, lacks the file, or has it damaged too, the repairer asks the next one; when there
-is none left, it asks all again after a while. It installs nothing that has not passed the check, and does not
-touch the damaged file before. It does not matter which node leads: replicas are the same, byte for byte.
+If a peer does not respond, or has no good copy, the next one is asked; after the last, all are asked again
+later. The corrupt file is not touched before a copy is verified. Any peer will do: replicas are identical.
 """
 
 from __future__ import annotations
@@ -43,7 +39,7 @@ _ORDER: Final = ("log", "index", "view", "state", "data")
 
 
 class Repairer:
-    """Repairs fenced files. `tick`, `on_chunk` and the worker's callbacks come on one thread."""
+    """Repairs quarantined files. `tick`, `on_chunk` and the worker's callbacks share one thread."""
 
     def __init__(
         self, context: ReplicaContext, repaired: Callable[[], None], leader_commit: Callable[[], int]
@@ -75,17 +71,17 @@ class Repairer:
 
     @property
     def has_failed(self) -> bool:
-        """Did no peer have any of the fenced files when the repairer asked last?"""
+        """Whether the last attempt failed for every quarantined file."""
         return all(file in self._not_before for file in self._log.fenced)
 
     @property
     def _wanted(self) -> Collection[SealedFile]:
-        """The files that are damaged, or not here yet."""
+        """The files that are corrupt or missing."""
         missing = self._log.archive.missing
         return missing | self._log.fenced.keys() if missing else self._log.fenced
 
     def stop(self) -> None:
-        """Begin nothing more, and follow up on nothing."""
+        """Abandon the current repair, and start no other."""
         self._is_stopped = True
         self._runner.stop()
 
@@ -96,7 +92,7 @@ class Repairer:
         return min((self._not_before.get(file, -math.inf) for file in self._wanted), default=math.inf)
 
     def tick(self, now: float) -> None:
-        """Begin the repair that is due, give up on a peer that does not answer."""
+        """Start the next repair, or give up on an unresponsive peer."""
         self._runner.tick(now)
         if not self._runner.is_running and self._wanted and not self._is_stopped:
             self._begin(now)
@@ -106,7 +102,7 @@ class Repairer:
         self._not_before.clear()
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
-        """Take a reply; drop one that has no request."""
+        """Handle a reply, unless it was not requested."""
         self._runner.on_chunk(peer_id, chunk, attachment)
 
     def _begin(self, now: float) -> None:
@@ -200,7 +196,7 @@ class Repairer:
         return True
 
     def _check_index(self, check: FileCheck) -> Script:
-        """A bad index may be what made a good log file look bad, or have hidden behind a bad one."""
+        """Check a repaired segment's entry index, which may be corrupt too, or have been the cause."""
         if check.log is not None:
             file = SealedFile(check.log.neighbours.base, "index")
             try:
@@ -211,7 +207,7 @@ class Repairer:
         return True
 
     def _fits(self, peer_id: str, file: SealedFile, chunk: SegmentChunk) -> bool:
-        """Is the peer's state as of the same entry as here? The file itself names only its index."""
+        """Return whether a peer's snapshot follows the same entry as here. The file has only its index."""
         if file.suffix != "state":
             return True
         header = self._log.header_of(file.base)
@@ -223,12 +219,12 @@ class Repairer:
 
 
 def place_in_queue(file: SealedFile) -> tuple[bool, int, int]:
-    """Return what sorts files as they are repaired: segments first, the newest of them before the others."""
+    """Return the sort key for repairs: segments before archive files, and the newest first."""
     return file.suffix == "data", -file.base, _ORDER.index(file.suffix)
 
 
 def _level_of(file: SealedFile) -> int:
-    """Return how loudly the log tells of a copy: archive files are copied all the time."""
+    """Return the log level for a copied file. Copying archive files is routine."""
     return logging.INFO if file.suffix == "data" else logging.WARNING
 
 

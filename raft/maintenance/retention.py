@@ -1,11 +1,10 @@
-"""Retention: drops the segments before the log's agreed start, the same ones on every node.
+"""Deletes the segments before the log's replicated start, the same ones on every node.
 
-The node's cleaner decides where the log starts, and a command makes it part of the machine's state. Each node
-then drops for itself, when the state of the new first segment is durable there; a node that restarts drops
-the segments it still has.
+The leader's cleaner proposes the start. Each node then deletes its older segments, once the snapshot of the
+new first segment is durable there, also after a restart.
 
-Retention does not wait for followers: one that lacks dropped entries gets a snapshot. Only a connected
-follower may hold the decision up, for PATIENCE_S.
+A follower that lacks deleted entries gets a snapshot. A connected one delays the proposal by up to
+PATIENCE_S.
 """
 
 from __future__ import annotations
@@ -59,7 +58,7 @@ class RetentionClock:
         self._reached_ms: float = wall_clock_ms()  # up to this time the wall clock is believed
 
     def advance_to(self, time_ms: int) -> None:
-        """Take a time as reached: this node's own clock may have been far behind at its start."""
+        """Accept a time as reached, in case this node's clock was far behind at its start."""
         self._reached_ms = max(self._reached_ms, time_ms)
 
     def rewind(self) -> None:
@@ -77,10 +76,10 @@ class RetentionClock:
 
 
 class Retention:
-    """One node's part in it.
+    """One node's deletion of old segments.
 
-    - At most one drop is under way.
-    - Nothing at or above the agreed start is ever dropped.
+    - At most one deletion is in progress.
+    - Nothing at or after the replicated start is ever deleted.
     """
 
     def __init__(self, context: ReplicaContext, leader: Leader, cluster_clock: ClusterClock) -> None:
@@ -100,7 +99,7 @@ class Retention:
 
     @property
     def busy(self) -> bool:
-        """Is a drop under way?"""
+        """Whether a deletion is in progress."""
         return self._drop is not None
 
     def deadline(self) -> float:
@@ -117,17 +116,16 @@ class Retention:
         self._follow()
 
     def may_start_at(self, base: int) -> bool:
-        """May this leader propose now that the log starts with segment `base`?"""
+        """Return whether this leader may now propose that the log starts at segment `base`."""
         if self._log.archive.lacks_any or not self._is_archive_safe() or self._waits_for_follower(base):
             return False
         self._waiting_since = None
         return True
 
     def _is_archive_safe(self) -> bool:
-        """Are the entries that name archive files on the disks of a majority?
+        """Return whether a majority has fsynced the entries that refer to archive files.
 
-        Under a weak sync policy a power cut could take them back, when the segments are gone that they
-        replace.
+        Under a weak sync policy, a power failure could otherwise lose them after their segments are deleted.
         """
         named = self._log.archive.differences.named_index
         if not named:
@@ -137,7 +135,7 @@ class Retention:
         return self._leader.has_majority(lambda each: min(each.match, each.synced) >= named)
 
     def _waits_for_follower(self, base: int) -> bool:
-        """Is there a peer that would need a snapshot then, and may still catch up?"""
+        """Return whether a connected peer still needs entries before `base`, and may get them."""
         now = self._clock()
         if not any(
             each.state is not State.SNAPSHOT and each.heard_at > now - HEARD_S and each.match + 1 < base
@@ -156,7 +154,7 @@ class Retention:
         bases = self._log.bases
         number = bisect_right(bases, start) - 1
         if number > 0 and self._log.archive.lacks_any:
-            return  # what is to go may be all that this node has of some records
+            return  # the old segments may be this node's only copy of some records
         if number > 0 and not self._log.has_state(bases[number]):
             self._log.miss_state(bases[number])
         elif number > 0:

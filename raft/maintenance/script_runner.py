@@ -1,7 +1,7 @@
-"""ScriptRunner: runs work that goes on between this node's disk and its peers, one step after the other.
+"""Runs multi-step copies between this node's disk and its peers.
 
-A script is a generator. It yields work for the worker's thread, or a request for a piece of a file, and gets
-the result. So it reads from top to bottom, though the node does other things between its steps.
+A script is a generator. It yields a job for the worker's thread, or a request for a chunk of a file, and
+receives the result. So it reads from top to bottom, though the node does other work between its steps.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _KINDS: Final = {suffix: kind for kind, suffix in SUFFIXES.items()}
 
 @dataclass(frozen=True, slots=True)
 class SegmentRequest:
-    """A request of a script. Its reply is a piece; or None, if the peer did not answer."""
+    """A script's request for a chunk. The result is None if the peer does not respond."""
 
     peer_id: str
     session: int
@@ -81,7 +81,7 @@ class ScriptRunner:
         self._advance(None)
 
     def stop(self) -> None:
-        """Follow up on nothing any more."""
+        """Abandon the running script."""
         self._script = self._request = None
 
     def deadline(self) -> float:
@@ -97,14 +97,14 @@ class ScriptRunner:
             self._advance(None)
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
-        """Take a reply; drop one that has no request."""
+        """Handle a reply, unless it was not requested."""
         piece = _chunk_key(peer_id, self._sessions.get(peer_id), chunk)
         if piece in self._chunks:
             self._chunks[piece] = chunk, attachment or b""
             self._take_chunk()
 
     def _take_chunk(self) -> None:
-        """Go on if the piece is here that the script waits for."""
+        """Resume the script if the chunk that it waits for has arrived."""
         request = self._request
         if request is not None:
             piece = _chunk_key(request.peer_id, request.session, request.fetch)
@@ -144,7 +144,7 @@ class ScriptRunner:
         self._worker.submit(lambda: results.append(wanted()), partial(self._worked, results))
 
     def _request_ahead(self, request: SegmentRequest) -> None:
-        """Ask for a piece and those behind it, if they are not on their way already."""
+        """Request a chunk and the following ones, unless they are in flight already."""
         count = LEARNER_CHUNKS if self._members.is_learner(self._node_id) else 1
         fetch = request.fetch
         end = max(fetch.position + 1, min(request.size, fetch.position + count * CHUNK_BYTES))
@@ -177,10 +177,10 @@ class ScriptRunner:
         fits: Callable[[SegmentChunk], bool] = lambda _: True,
         following: SealedFile | None = None,
     ) -> Script:
-        """Fill a copy with a peer's file. False: the peer lacks it, or does not answer, or it is another one.
+        """Fill a copy with a peer's file. Return False if the peer lacks it, or does not respond.
 
-        `fits`: is the first piece of the right file? `following`: will be fetched next, most likely; its
-        first piece comes while this file is checked.
+        `fits` checks that the first chunk belongs to the right file. `following` is the file that will
+        probably be next; its first chunk is prefetched.
         """
         base, kind = copy.file.base, _KINDS[copy.file.suffix]
         size = position = 0
@@ -216,7 +216,7 @@ class ScriptRunner:
 
 
 def checked(check: FileCheck) -> Script:
-    """Go through a check in small steps. Raises Damaged."""
+    """Run a file check in small steps. Raises Damaged."""
     while not check.is_done:
         yield partial(check.step, STEP_COST)
     return True

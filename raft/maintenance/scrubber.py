@@ -1,9 +1,4 @@
-"""ScrubCheckpoint: the scrub's position and schedule, kept through restarts in `group-0/scrub`.
-
-Losing it only restarts the scrub, so it is overwritten in place and never synced. Older releases ignore it.
-
-Scrubber: reads all sealed files back from the disk, again and again, slowly, in the thread that seals.
-"""
+"""Rereads all sealed files periodically, at a limited rate, to find corruption."""
 
 from __future__ import annotations
 
@@ -32,7 +27,11 @@ _FIELDS: Final = struct.Struct("<8sqqBQ")
 
 
 class ScrubCheckpoint(NamedTuple):
-    """Times are milliseconds since the epoch."""
+    """The scrub's position and schedule, in `group-0/scrub`. Times are ms since the epoch.
+
+    Losing it only restarts the scrub, so it is overwritten in place and never synced. Older releases ignore
+    it.
+    """
 
     began_ms: int  # of the latest scrub
     completed_ms: int  # of the latest complete scrub; without one, the start of the first
@@ -114,7 +113,7 @@ class Scrubber:
 
     @property
     def status(self) -> ScrubStatus:
-        """How far it has come."""
+        """The progress of the scrub."""
         due_at = self._completed_at + OVERDUE_PERIODS * self._period_s
         overdue_s = max(0.0, self._clock() - due_at) if self._has_work else 0.0
         walk = self._walk

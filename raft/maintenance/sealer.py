@@ -1,4 +1,4 @@
-"""Sealer: writes the view and state files of finished segments, one after the other, away from the loop."""
+"""Writes the offset index and the snapshot of each finished segment, in a worker thread."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ RETRY_S: Final = 1.0  # after the disk was full
 class Sealer:
     """The queue of segments to seal; at most one is being written.
 
-    A full disk postpones a seal: until there is room its view stays in memory, and a restart replays from the
-    last state that is there.
+    A full disk postpones sealing. Meanwhile the offset index stays in memory, and a restart replays from the
+    last snapshot on disk.
     """
 
     def __init__(self, context: ReplicaContext) -> None:

@@ -1,12 +1,10 @@
-"""SegmentServer: sends sealed files to nodes where they are damaged.
+"""Serves chunks of sealed files to peers that repair or copy them.
 
-It sends a piece only after it has verified all of the file up to the piece's end just then, and sends nothing
-of a file that is fenced here: damage at one node must not spread. It reads in the worker's thread, a bounded
-part at a time, one request after the other. A peer may ask for several pieces of one file at once; as soon as
-it asks for another file, it does not want them any more. It copies segments and archive files at the same
-time, so these two do not count as other files of each other.
+Corruption must not spread, so a chunk is sent only after the file has just been verified up to its end, and a
+quarantined file is never sent. A peer may request several chunks of one file; a request for another file
+cancels them. Segments and archive files have separate queues, since a peer copies both at once.
 
-Pieces wait while the connection is full: a leader's heartbeats and entries have to get through.
+Chunks wait while the connection is full, so that heartbeats and entries get through.
 """
 
 from __future__ import annotations
@@ -49,7 +47,7 @@ def _is_same_file(one: tuple[int, FetchSegment], other: tuple[int, FetchSegment]
 
 
 class ServedFile:
-    """A file on its way to one peer. Used in the worker's thread."""
+    """A file that is being sent to one peer. It is used in the worker's thread."""
 
     def __init__(self, log: Log, file: SealedFile) -> None:
         self.file = file
@@ -58,7 +56,10 @@ class ServedFile:
         self._check: FileCheck | None = None
 
     def read(self, position: int) -> tuple[bytes, int] | None:
-        """Return the piece at `position`, and the file's size; None: call again. Raises Damaged, OutOfLog."""
+        """Return the chunk at `position` and the file's size, or None to be called again.
+
+        Raises Damaged or OutOfLog.
+        """
         if self.file in self._log.fenced or not self._log.has_file(self.file):
             raise OutOfLog(self.file.base, self._log.first_index, self._log.last_index)
         if self._check is None:
@@ -98,13 +99,13 @@ class SegmentServer:
         self.serve_next()
 
     def forget(self, peer_id: str) -> None:
-        """The session has ended."""
+        """Discard the requests of a closed session."""
         for lane in ((peer_id, False), (peer_id, True)):
             self._requests.pop(lane, None)
             self._files.pop(lane, None)
 
     def serve_next(self) -> None:
-        """Read the next piece, if there is room for it on its way."""
+        """Read the next requested chunk whose connection has capacity."""
         if self._busy:
             return
         lane = next((each for each in self._requests if self._network.has_capacity(each[0])), None)

@@ -1,4 +1,4 @@
-"""Acceptor: accepts connections, and bounds the cost of unidentified.
+"""Acceptor: accepts connections, and bounds the cost of unauthenticated ones.
 
 Each accepted connection is a task here until its TLS handshake is over. HANDSHAKES_MAX of them may be under
 way, each for HANDSHAKE_TIMEOUT_S, and one more ends the oldest. A member's handshake takes a few
@@ -62,7 +62,7 @@ class Acceptor:
         return f"{name[0]}:{name[1]}"
 
     async def stop(self) -> None:
-        """Stop listening and end the handshakes under way; connections that were handed over stay."""
+        """Stop listening, and abort the handshakes in progress. Established connections stay open."""
         self._is_stopped = True
         self._close_sockets()
         for accepted in self._handshakes.values():
@@ -74,9 +74,9 @@ class Acceptor:
             self._loop.add_reader(listening, self._accept, listening)
 
     def _accept(self, listening: socket.socket) -> None:
-        """Take one connection; the next one has its turn after the loop's other work.
+        """Accept one connection per loop iteration.
 
-        In one piece: a coroutine that is cancelled could lose the connection that it was given.
+        It is not a coroutine, since a cancelled one could lose the connection that it was given.
         """
         try:
             accepted = _accepted(listening)
@@ -131,7 +131,7 @@ def _accepted(listening: socket.socket) -> socket.socket:
 
 
 def _is_among_last(accepted: socket.socket) -> bool:
-    """The system hands out the lowest free number, so a high one shows that all below it are in use."""
+    """Return whether descriptors are running out. The system assigns the lowest free number."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return limit != resource.RLIM_INFINITY and accepted.fileno() >= limit - HEADROOM
 

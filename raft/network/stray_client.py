@@ -19,7 +19,7 @@ _BYTES_MAX = 64 * 1024  # of a frame that is not complete
 
 
 class StrayClient:
-    """Answers every request with one sentence."""
+    """Responds to every request with the address for clients."""
 
     def __init__(self, write: Callable[[bytes], None], message: str) -> None:
         self._write = write

@@ -1,4 +1,4 @@
-"""LocalConsensus: a ReplicatedLog without any replication, over a real log.
+"""LocalConsensus: a Consensus without any replication, over a real log.
 
 For tests of the node's services. It appends each proposal to the log, syncs and applies it at once: services,
 state machine and storage are real and only Raft is not. A test can take leadership away, name another leader,
@@ -145,7 +145,7 @@ class LocalConsensus:
         """Proposals that are held back."""
         return len(self._waiting)
 
-    # ReplicatedLog ---------------------------------------------------------------------------------
+    # Consensus -------------------------------------------------------------------------------------
 
     async def start(self) -> None:
         """Apply what the log holds."""
@@ -154,22 +154,22 @@ class LocalConsensus:
         self._tell_applied()
 
     async def stop(self) -> None:
-        """See ReplicatedLog."""
+        """See Consensus."""
         self._stopping = True
         if self.leader is not None and self in self.leader.followers:
             self.leader.followers.remove(self)
         self.log.close()
 
     async def propose(self, proposal: Proposal, timeout_s: float) -> Committed:
-        """See ReplicatedLog."""
+        """See Consensus."""
         return await self.begin(proposal, timeout_s)
 
     def has_room(self, owner: str, size: int) -> bool:
-        """See ReplicatedLog."""
+        """See Consensus."""
         return True
 
     def begin(self, proposal: Proposal, timeout_s: float) -> asyncio.Future[Committed]:
-        """See ReplicatedLog."""
+        """See Consensus."""
         if self._stopping:
             raise Stopping("this node is stopping")
         self._check_leads()
@@ -190,16 +190,16 @@ class LocalConsensus:
         return landed
 
     def submit(self, proposal: Proposal, timeout_s: float, resolve: Callable[[Outcome], None]) -> None:
-        """See ReplicatedLog."""
+        """See Consensus."""
         self.begin(proposal, timeout_s).add_done_callback(
             lambda done: resolve(done.exception() or done.result())
         )
 
     def catch_up(self) -> None:
-        """See ReplicatedLog."""
+        """See Consensus."""
 
     async def wait_applied(self, index: int, timeout_s: float) -> None:
-        """See ReplicatedLog."""
+        """See Consensus."""
         reached = asyncio.Event()
 
         def look() -> None:
@@ -215,7 +215,7 @@ class LocalConsensus:
             self.on_applied.remove(look)
 
     async def read_index(self, timeout_s: float) -> int:
-        """See ReplicatedLog. A follower asks its leader, if the test has one for it."""
+        """See Consensus. A follower asks its leader, if the test has one for it."""
         self.reads_asked += 1
         if self.unconfirmed:
             self.unconfirmed -= 1
@@ -227,18 +227,18 @@ class LocalConsensus:
         return self.leader.commit_index
 
     async def spread(self, files: Sequence[int], timeout_s: float) -> None:
-        """See ReplicatedLog."""
+        """See Consensus."""
 
     def take_unpublished(self) -> dict[int, int]:
-        """See ReplicatedLog."""
+        """See Consensus."""
         return {}
 
     def may_start_at(self, base: int) -> bool:
-        """See ReplicatedLog."""
+        """See Consensus."""
         return True
 
     async def transfer_leadership(self, target: str | None, timeout_s: float) -> str:
-        """See ReplicatedLog."""
+        """See Consensus."""
         self._check_leads()
         if self.failures:
             raise self.failures.pop(0)
@@ -257,7 +257,7 @@ class LocalConsensus:
         return heir.node_id
 
     async def add_member(self, node_id: str, peer_address: str, timeout_s: float) -> int:
-        """See ReplicatedLog."""
+        """See Consensus."""
         self._check_leads()
         if self.failures:
             raise self.failures.pop(0)
@@ -271,7 +271,7 @@ class LocalConsensus:
         return index
 
     async def remove_member(self, node_id: str, timeout_s: float) -> int:
-        """See ReplicatedLog."""
+        """See Consensus."""
         self._check_leads()
         if self.failures:
             raise self.failures.pop(0)
@@ -283,42 +283,42 @@ class LocalConsensus:
         return self._change({name: each for name, each in self.members.items() if name != node_id})
 
     async def set_member_address(self, node_id: str, peer_address: str, timeout_s: float) -> int:
-        """See ReplicatedLog."""
+        """See Consensus."""
         self._check_leads()
         return self._change({**self.members, node_id: Member(node_id=node_id, peer_address=peer_address)})
 
     async def members_committed(self, timeout_s: float) -> None:
-        """See ReplicatedLog."""
+        """See Consensus."""
 
     def check_stop(self, node_id: str) -> tuple[bool, str]:
-        """See ReplicatedLog."""
+        """See Consensus."""
         self._check_leads()
         return self.stop_checks.get(node_id, (True, "2 of 3 voters keep up without it"))
 
     @property
     def commit_index(self) -> int:
-        """See ReplicatedLog."""
+        """See Consensus."""
         return self.applied_index
 
     @property
     def known_commit_index(self) -> int:
-        """See ReplicatedLog."""
+        """See Consensus."""
         return max(self.commit_index, self.told_commit_index)
 
     @property
     def retention_time_ms(self) -> int:
-        """See ReplicatedLog."""
+        """See Consensus."""
         return time.time_ns() // 1_000_000 if self.is_leader else 0
 
     cluster_time_ms = steady_time_ms = retention_time_ms
 
     @property
     def leader_client_address(self) -> str | None:
-        """See ReplicatedLog."""
+        """See Consensus."""
         return self.leader_address
 
     def status(self) -> RaftStatus:
-        """See ReplicatedLog."""
+        """See Consensus."""
         return RaftStatus(
             self.node_id,
             self.role,
@@ -337,7 +337,7 @@ class LocalConsensus:
         )
 
     def counters(self) -> RaftCounters:
-        """See ReplicatedLog."""
+        """See Consensus."""
         damage, fenced = len(self.log.damage), len(self.log.fenced)
         stages = {stage: Histogram() for stage in Stage}
         return RaftCounters(Histogram(), Histogram(), stages, 0, 0, damage, fenced)
