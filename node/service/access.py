@@ -1,4 +1,4 @@
-"""AccessService: changes, lists and explains what clients may do."""
+"""AccessService: the RPCs for access control."""
 
 from __future__ import annotations
 
@@ -25,13 +25,14 @@ _LIFETIME_MS_MAX = 1000 * 365 * 86_400_000
 
 
 class AccessService:
-    """See the module."""
+    """Changes, lists and explains grants, roles and users."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
-        self._changing = asyncio.Lock()  # two administrators could each take the other's last right
+        # two administrators could otherwise revoke each other's last permission
+        self._changing = asyncio.Lock()
 
     @handles(Method.CHANGE_ACCESS)
     async def change(self, raw: bytes, call: Call) -> bytes:
@@ -59,14 +60,14 @@ class AccessService:
         return await self._router.submit(Method.CHANGE_ACCESS, raw, call, apply)
 
     def _check(self, caller: Caller, operation: entry_pb2.Operation, *, may_open: bool) -> None:
-        """Refuse a change after which the caller could not take it back, or all would be open.
+        """Refuse a change that the caller could not undo, or that would leave the cluster open to everyone.
 
         Raises Refusal.
         """
         if caller.identity is None:
             return
         access, name, in_file = self._machine.access, caller.identity.name, caller.grants_in_file()
-        if caller.identity.user_version and name not in access.users:  # while it waited for its turn
+        if caller.identity.user_version and name not in access.users:  # changed while it waited for the lock
             raise Refusal(Reason.UNAUTHENTICATED, f"the user {name} was deleted")
         grants, roles = list(access.grants), list(access.roles)
         if operation.HasField("add_grant"):
@@ -110,7 +111,7 @@ class AccessService:
 
     @handles(Method.CHECK_ACCESS)
     async def check(self, raw: bytes, call: Call) -> bytes:
-        """Say who the caller is, or whether a client may do something, and why."""
+        """Report the caller's identity, or whether a client has a permission and why."""
         request = parse(pb.CheckAccessRequest, raw)
         asked = raft_index_after(self._machine, request.after)
         await self._raft_group.freshness.current(request, deadline_of(call, WAIT_S))
@@ -152,7 +153,7 @@ def _described(user: entry_pb2.User) -> pb.UserDescription:
 
 
 def _shown(operation: entry_pb2.Operation) -> str:
-    """Return a change on a line, without verifiers: they let their reader guess passwords."""
+    """Format a change as one line. Verifiers are omitted, because they allow password guessing."""
     if operation.HasField("set_user"):
         return f"{'set' if operation.set_user.verifiers else 'delete'}_user {operation.set_user.name}"
     return " ".join(str(operation).split())

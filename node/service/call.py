@@ -26,26 +26,26 @@ _Request = TypeVar("_Request", bound=Message)
 
 
 class Caller(Protocol):
-    """The caller of a request, and the topics that it may touch."""
+    """The caller of a request, and the topics that it may access."""
 
     @property
     def identity(self) -> Identity | None:
         """The caller's name and roles; None: this node does not identify callers."""
 
     def require(self, topic: str) -> None:
-        """Raise Refusal (PERMISSION_DENIED, UNAUTHENTICATED) unless the request may touch the topic now."""
+        """Raise Refusal (PERMISSION_DENIED, UNAUTHENTICATED) unless the request may access the topic now."""
 
     def sees(self, topic: str) -> bool:
         """Return True if the caller may know of the topic."""
 
     def require_group(self, group: str) -> None:
-        """Raise Refusal (PERMISSION_DENIED, UNAUTHENTICATED) unless the request may touch the group."""
+        """Raise Refusal (PERMISSION_DENIED, UNAUTHENTICATED) unless the request may access the group."""
 
     def sees_group(self, group: str) -> bool:
         """Return True if the caller may know of the group."""
 
     def require_producer(self, name: str) -> bool:
-        """Return whether it may open the name of a producer that another client has opened first.
+        """Return whether the caller may open a producer name that another client opened first.
 
         Raises Refusal (PERMISSION_DENIED, UNAUTHENTICATED) if it may not open it at all.
         """
@@ -60,14 +60,14 @@ class Caller(Protocol):
         """Raise Refusal if the certificate or token has expired, or the password has changed."""
 
     def admit(self) -> None:
-        """Raise Refusal unless the caller may call the method, as far as that alone decides."""
+        """Raise Refusal unless the caller may call the method, regardless of its arguments."""
 
     def calling(self, method: str) -> Caller:
-        """Return the caller as it is judged for another method, which this request does the work of."""
+        """Return this caller as authorized for another method, whose work this request performs."""
 
 
 class CallerGone(asyncio.CancelledError):
-    """The caller hung up, or its deadline passed: nothing can be read or written. Ends the call quietly."""
+    """The caller disconnected or its deadline passed, so no I/O is possible. Ends the call silently."""
 
 
 class Anyone:
@@ -76,13 +76,13 @@ class Anyone:
     identity: Final = None
 
     def require(self, topic: str) -> None:
-        """See Caller."""
+        """Allow every topic."""
 
     def sees(self, topic: str) -> bool:
         return True
 
     def require_group(self, group: str) -> None:
-        """See Caller."""
+        """Allow every group."""
 
     def sees_group(self, group: str) -> bool:
         return True
@@ -91,16 +91,16 @@ class Anyone:
         return True
 
     def grants_of(self, client: str) -> None:
-        """See Caller."""
+        """Return None, because callers are not identified."""
 
     def grants_in_file(self) -> None:
-        """See Caller."""
+        """Return None, because there is no table of grants."""
 
     def check_fresh(self) -> None:
-        """See Caller."""
+        """Do nothing, because there are no credentials."""
 
     def admit(self) -> None:
-        """See Caller."""
+        """Allow every method."""
 
     def calling(self, method: str) -> Caller:
         return self
@@ -110,7 +110,7 @@ ANYONE: Final = Anyone()
 
 
 class Call(Protocol):
-    """See the module."""
+    """A handler's view of a request: its caller, its deadline and its response budget."""
 
     @property
     def caller(self) -> Caller:
@@ -118,11 +118,11 @@ class Call(Protocol):
 
     @property
     def owner(self) -> str:
-        """Whose turn it is, among those who write: a name from a certificate, or a connection."""
+        """The key for fair scheduling of writers: a name from a certificate, or a connection."""
 
     @property
     def may_forward(self) -> bool:
-        """Whether this node may pass the request on to the leader."""
+        """Whether this node may forward the request to the leader."""
 
     def time_left_s(self, default_s: float) -> float:
         """Return how long the work may take: until the caller's deadline, at most `default_s`."""
@@ -131,23 +131,23 @@ class Call(Protocol):
         """Return how many bytes the next response should have at most."""
 
     async def reserve(self, size: int) -> None:
-        """Return when the node has room for a response of this size, the next one. Raises Refusal (BUSY)."""
+        """Wait for buffer space for the next response, of this size. Raises Refusal (BUSY)."""
 
 
 class StreamCall(Call, Protocol):
     """A call with a stream of responses, and of requests if the method has one."""
 
     async def accept(self) -> None:
-        """Tell the caller that the node takes the stream; a response may be long in coming."""
+        """Tell the caller that the stream is accepted, since the first response may take long."""
 
     async def read(self) -> bytes | None:
         """Return the next request, None after the last one."""
 
     async def write(self, message: bytes) -> None:
-        """Send a response; return when there is room for another. Raises Refusal (SLOW_READER)."""
+        """Send a response, and wait for buffer space for the next. Raises Refusal (SLOW_READER)."""
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """While `read` waits, offer each request to `take` first; True: it took it. A transport may not."""
+        """Offer requests to `take` first while `read` waits; True consumes one. Optional for transports."""
 
     def try_write(self, message: bytes) -> bool:
         """Send a response if that needs no wait and raises nothing. False: use `write`."""
@@ -197,7 +197,7 @@ def handlers_of(*services: object) -> dict[Method, Handler]:
 
 
 def without_margin(remaining_s: float) -> float:
-    """Return the time for the work: a response that says why must arrive before the caller stops waiting."""
+    """Return the time left for the work, less a margin for an error response to reach the caller."""
     return max(0.0, remaining_s - min(_MARGIN_S, remaining_s * _MARGIN_SHARE))
 
 

@@ -31,7 +31,7 @@ AHEAD_MS_MAX: Final = 60_000  # a smaller lead ends before anyone could react
 
 
 class ClockWatch:
-    """See the module."""
+    """Detects clock steps and a log time that is ahead, and rewinds that time on request."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._consensus = raft_group.consensus

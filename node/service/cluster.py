@@ -1,8 +1,8 @@
 """The cluster: the status of its nodes, its members and its leader.
 
-The leader changes members, hands leadership over and says whether a node can be stopped, so these requests go
-there as writes do. A leader that is to be removed hands over first; the request then goes on at the new
-leader.
+The leader changes the membership, transfers leadership and decides whether a node can be stopped, so these
+requests are forwarded like writes. A leader that is to be removed transfers leadership first; the request
+then continues on the new leader.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ from quorumlog.raft.base.errors import OutcomeUnknown
 
 _TIMEOUT_S = 1.0  # for the other nodes' responses, if the caller names none
 _TIMEOUT_S_MAX = 30.0
-# For a change of members that names no deadline: a learner may have a whole log to copy.
+# For a membership change without a deadline: a learner may have to copy the whole log.
 _CHANGE_S = 30.0
 _CHANGE_S_MAX = 3600.0
-# Writes wait while leadership is handed over: a target that does not keep up is not worth more.
+# Writes are blocked during a leadership transfer, so a lagging target gets no more time than this.
 _TRANSFER_S = 2.0
 _TRANSFER_S_MAX = 30.0
 _NODE_ID_LENGTH_MAX = 64
 _NEWCOMER_S = 5.0  # for a node that is to be added to begin listening
-_SESSION_S = 10.0  # and to say Hello to the leader; callers ask again meanwhile
+_SESSION_S = 10.0  # and to send Hello to the leader; callers retry meanwhile
 
 
 class FigureService:
@@ -66,7 +66,7 @@ class StatusSource(Protocol):
 
 
 class ClusterService:
-    """See the module."""
+    """Serves cluster status, membership changes and leadership transfers."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class ClusterService:
         config: Config,
         look_for: Callable[[str, float], Awaitable[str]] | None = None,
     ) -> None:
-        """`look_for`: reachability.why_unreachable; None: add a node without looking for it."""
+        """`look_for` is reachability.why_unreachable, or None to add nodes without probing them."""
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
@@ -202,7 +202,7 @@ class ClusterService:
 
     @handles(Method.TRANSFER_LEADERSHIP)
     async def transfer_leadership(self, raw: bytes, call: Call) -> bytes:
-        """Hand leadership over; return when the other node leads."""
+        """Transfer leadership; return when the other node leads."""
         request = parse(service_pb2.TransferLeadershipRequest, raw)
         audit_request(call.caller, request)
 
@@ -223,7 +223,7 @@ class ClusterService:
 
     @handles(Method.CHECK_STOP)
     async def check_stop(self, raw: bytes, call: Call) -> bytes:
-        """Return whether the cluster would go on without a node."""
+        """Return whether the cluster would stay available without a node."""
         request = parse(service_pb2.CheckStopRequest, raw)
 
         async def apply(left_s: float) -> bytes:
@@ -242,7 +242,7 @@ class ClusterService:
     async def _check_known(self, node_id: str, left_s: float) -> None:
         """Raise Refusal if no member has this name, as far as changes are committed.
 
-        Otherwise a typo would look like a response. The router confirms the refusal first.
+        Otherwise a mistyped name would get a normal response. The router confirms the refusal first.
         """
         if node_id not in self._consensus.members:
             await self._consensus.members_committed(left_s)
@@ -269,7 +269,7 @@ def _seconds(asked_ms: int, default_s: float, most_s: float) -> float:
 
 
 def _checked(request: service_pb2.AddMemberRequest | service_pb2.SetMemberAddressRequest) -> tuple[str, str]:
-    """Return node id and peer address, as strictly as a configuration: the log keeps them for good."""
+    """Return node id and peer address, validated like a configuration: the log keeps them forever."""
     field, value = "node_id", request.node_id
     try:
         node_id = parse_name(value)

@@ -1,12 +1,12 @@
-"""Health: the abilities of this node, by the names that callers of gRPC's health service give.
+"""Health: the node's capabilities, by service name in gRPC's health protocol.
 
     ""                 serves reads
     quorumlog.v1.Log   the same
     voter              its votes and copies count; `cluster status` says why they do not (a new directory)
-    intact             none of its files is damaged (the node fences damage and serves the rest)
+    intact             none of its files is corrupt (the node quarantines those and serves the rest)
     leader             leads: it need not forward writes
 
-Only the last depends on a majority: to restart a node because its peers are away helps no caller.
+Only the last depends on a majority, because restarting a node whose peers are down does not help.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ _TIMEOUT_S: Final = 1.0  # a new leader's first records wait so long for a membe
 
 
 class KeyService:
-    """See the module."""
+    """Replicates the choice of an encryption key, after checking that every member has it."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter, statuses: StatusSource) -> None:
         self._router = router
@@ -86,7 +86,7 @@ class KeyService:
             self._note(0 if has_records else None, str(problem))
             return
         self._note(key_id)
-        # The next leader then needs no answer from every member. Feature level 1 refuses this operation;
+        # The next leader then needs no response from every member. Feature level 1 refuses this operation;
         # there the first batch names the key.
         operation = entry_pb2.Operation(use_key=entry_pb2.UseKey(key_id=key_id))
         async with self._choosing:

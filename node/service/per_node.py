@@ -85,7 +85,7 @@ async def _check_archive(log: Log, rate: int) -> AsyncIterator[service_pb2.Segme
         file, error = archive_file(sum_), ""
         while not (log.has_file(file) or deadline.is_over):  # noqa: ASYNC110 - no event reports an arrival
             await asyncio.sleep(_POLL_S)
-        was_here = log.has_file(file)  # one that arrives during the check must not be fenced
+        was_here = log.has_file(file)  # one that arrives during the check must not be quarantined
         try:
             await _check(log, file, rate)
         except Damaged as damage:
@@ -109,7 +109,7 @@ async def _check(log: Log, file: SealedFile, rate: int) -> FileCheck:
 
 
 async def _sum(log: Log, base: int, last_index: int, rate: int) -> service_pb2.SegmentSum | None:
-    """Return the checksums of a segment, or its damage; None if it was dropped meanwhile."""
+    """Return the checksums of a segment, or its corruption; None if it was dropped meanwhile."""
     answer = service_pb2.SegmentSum(base=base, last_index=last_index)
     for suffix in ("log", "view", "state"):
         file = SealedFile(base, suffix)
@@ -146,7 +146,7 @@ async def _sum_part(log: Log, base: int, last_index: int, rate: int) -> service_
 
 
 def _add_entries(answer: service_pb2.SegmentSum, log: Log, index: int) -> int:
-    """Add some entries from `index` on; return the index behind them. Raises Damaged or OutOfLog."""
+    """Add some entries from `index` on; return the index after them. Raises Damaged or OutOfLog."""
     raw, count = log.read_raw(index, _STEP_COST)
     end = 0
     for _ in range(min(count, answer.last_index + 1 - index)):
@@ -170,9 +170,9 @@ class StateExport:
 
     @handles(Method.READ_STATE)
     async def read(self, raw: bytes, call: StreamCall) -> None:
-        """Write the state in pieces. It covers all that was acknowledged before the call.
+        """Stream the snapshot in chunks. It covers everything acknowledged before the call.
 
-        The lease is taken first, so that the cleaner starts nothing new after the state.
+        The lease is taken first, so that the cleaner starts nothing new after the snapshot.
         """
         request = parse(service_pb2.ReadStateRequest, raw)
         is_leased = False
@@ -209,17 +209,17 @@ class DiagnosisService:
 
 
 def _files(data: Path) -> list[str]:
-    """Return size, time of change and name of each file; of very many the first by name."""
+    """Return each file's size, modification time and name; only the first by name if there are many."""
     found = []
     for path in sorted(data.rglob("*"))[:FILES_MAX]:
         try:
             stat = path.stat()
-        except FileNotFoundError:  # it went meanwhile
+        except FileNotFoundError:  # deleted meanwhile
             continue
         found.append(_printable(f"{stat.st_size:>12} {int(stat.st_mtime)} {path.relative_to(data)}"))
     return found
 
 
 def _printable(text: str) -> str:
-    """Return text that protobuf takes: names of files may be any bytes."""
+    """Return text that protobuf accepts, since file names may be any bytes."""
     return text.encode(errors="replace").decode()

@@ -17,9 +17,9 @@ _READ_BYTES: Final = 1 << 20
 
 
 async def offsets_to_redact(reader: Reader, place: Place, offset: int) -> list[int]:
-    """Return the offset; in a compacted topic with those of all earlier records of its key.
+    """Return the offset and, in a compacted topic, those of all earlier records with its key.
 
-    Without them the value before would be the key's newest again. Raises Refusal, Damaged.
+    Otherwise the previous value would become the key's newest again. Raises Refusal, Damaged.
     """
     if offset < place.partition.start_offset:  # trimmed, like all records before it
         return [offset]

@@ -1,6 +1,6 @@
 """The one table from an exception to the reason that the caller gets.
 
-exception of any layer  ->  Refused (reason, message, metadata)  ->  the status of a front
+exception of any layer  ->  Refused (reason, message, metadata)  ->  a listener's status
 result of a command     ->  Refused                              ->  Failure in a ProduceResponse
 """
 

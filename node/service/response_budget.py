@@ -3,12 +3,12 @@
 A response counts from before the node reads it from the disk until its call is over, or until the transport's
 flow control has taken it. So the sum is bounded, whatever readers do:
 
-- While little room is left, responses get smaller; without room they wait.
-- A stream whose reader takes nothing for the write timeout is overdue. When the reader comes back it gets
-  SLOW_READER and the stream ends. To end it earlier would not help: the transport keeps a response until the
-  reader takes it.
-- When others wait for room, or too many responses are overdue, the node cuts the connection of the reader
-  that has waited longest: there is no other way to make the transport let go.
+- When buffer space is low, responses get smaller; when there is none, they wait.
+- A stream is overdue if its reader takes nothing for the write timeout. When the reader resumes, it gets
+  SLOW_READER and the stream ends. Ending it earlier would not help, because the transport keeps a response
+  until the reader takes it.
+- When others wait for space, or too many responses are overdue, the node closes the connection of the reader
+  that has waited longest. Nothing else makes the transport free the memory.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ logger = logging.getLogger(__name__)
 
 BYTES: Final = 64 * 1024 * 1024
 SHARE_BYTES_MIN: Final = 16 * 1024
-# One response may take this part of the room that is left: many slow readers get smaller messages.
+# One response may take this fraction of the free space: many slow readers get smaller messages.
 _SHARE: Final = 1 / 8
 # Overdue responses that the node tolerates: an application may be slow without harm.
 _OVERDUE_MAX: Final = 64
-# A reader that reads takes a response in milliseconds: it keeps its connection even when room is short.
+# An active reader takes a response in milliseconds, so it keeps its connection even when space is low.
 _SHORT_S: Final = 1.0
 _SWEEP_S: Final = 1.0
 _LOOK_AGAIN_S: Final = 0.1
 
 
 class ResponseSlot:
-    """The room that one response takes."""
+    """The buffer space reserved for one response."""
 
     __slots__ = ("_budget", "_peer", "is_cut", "since_s", "size")
 
@@ -50,7 +50,7 @@ class ResponseSlot:
 
     @property
     def peer(self) -> str:
-        """The connection that the response goes to; empty before it goes."""
+        """The response's connection; empty until it is sent."""
         return self._peer() if self._peer is not None else ""
 
     def sent_to(self, peer: Callable[[], str]) -> None:
@@ -58,7 +58,7 @@ class ResponseSlot:
         self._peer = peer
 
     def release(self, _: object = None) -> None:
-        """The response is gone; a second call does nothing. Fits as a callback at the end of a call."""
+        """Free the space. Idempotent, and usable as a callback at the end of a call."""
         self._peer = None
         self._budget.released(self)
 
@@ -79,7 +79,7 @@ class ResponseBudget:
         return max(SHARE_BYTES_MIN, int((BYTES - self.held_bytes) * _SHARE))
 
     async def reserve(self, size: int) -> ResponseSlot:
-        """Return when there is room for so many bytes. Raises Refusal (BUSY) if there is none in time."""
+        """Wait for this many bytes of buffer space. Raises Refusal (BUSY) on timeout."""
         if not self._has_room(size):
             await self._room(size)
         return self.hold(size)
@@ -123,7 +123,7 @@ class ResponseBudget:
             )
 
     async def sweep(self) -> None:
-        """Cut connections while too many responses are overdue. Runs until it is cancelled."""
+        """Close connections while too many responses are overdue. Runs until it is cancelled."""
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(_SWEEP_S)

@@ -1,4 +1,4 @@
-"""Rights that grants alone do not decide: to delayed jobs, to the audit topic, to objects named by id."""
+"""Authorization that grants alone do not decide: delayed jobs, the audit topic, objects named by id."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ _REQUEST_LENGTH_MAX = 1024
 
 
 def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
-    """Raise Refusal unless the caller may touch the topic now.
+    """Raise Refusal unless the caller may access the topic now.
 
-    No grant names the topic of a queue's delayed jobs. It takes the rights to the queue and all its topics.
+    No grant names the topic of a queue's delayed jobs. It requires access to the queue and all its topics.
     """
     number = topic.removeprefix(PREFIX) if topic.startswith(PREFIX) else ""
     if not number.isdecimal() or is_user_topic(machine.topics.named(topic)):
@@ -47,7 +47,7 @@ def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
 
 
 def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | None) -> None:
-    """Raise Refusal unless the caller has the right to every topic of a queue.
+    """Raise Refusal unless the caller may access every topic of a queue.
 
     A queue has one topic for delayed jobs and one for dead letters, whichever topic a job was sent to.
     """
@@ -64,7 +64,7 @@ async def require_job_topics(
     batches: Iterable[EncodedBatch],
     budget: YieldBudget | None = None,
 ) -> None:
-    """Raise Refusal unless the caller has the right to the topics that these delayed jobs were sent to.
+    """Raise Refusal unless the caller may access the topics that these delayed jobs were sent to.
 
     A queue does not know its topics before its first worker joins. Raises BatchError.
     """
@@ -80,7 +80,7 @@ async def require_job_topics(
 
 
 def is_restricted_in(caller: Caller, topic: Topic) -> bool:
-    """Return True if the topic has delayed jobs, and the caller may not have the right to all of them."""
+    """Return True if the topic has delayed jobs, and the caller may not have access to all of them."""
     return topic.name.startswith(PREFIX) and queue_id_of(topic) is not None and not caller.sees("*")
 
 
@@ -93,9 +93,9 @@ def trusted_subscription(
 ) -> tuple[list[str], list[str]]:
     """Return the topic names and patterns that a member may read; `matching`: the topic ids of a pattern.
 
-    Raises Refusal if joining would send a topic's failed jobs where a client without rights to it chose.
-    A pattern that the queue's creator has no grant for is replaced by its present matches, because nothing
-    checks a topic that is created later.
+    Raises Refusal if joining would send a topic's failed jobs to a destination chosen by a client without
+    access to that topic. A pattern that the queue's creator has no grant for is replaced by its present
+    matches, because nothing checks a topic that is created later.
     """
     names, globs = list(join.topics), list(join.globs)
     grants = caller.grants_of(group.creator) if group.settings.dead_letters and group.creator else None
@@ -145,7 +145,7 @@ def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
 
 @contextmanager
 def hiding_names(asked_for: str) -> Iterator[None]:
-    """Keep names out of a denial if the request has only ids: counting through them would list all names."""
+    """Omit names from a denial if the request has only ids; enumerating ids would reveal all names."""
     try:
         yield
     except Refusal as refusal:
@@ -156,7 +156,7 @@ def hiding_names(asked_for: str) -> Iterator[None]:
 
 
 def audit_request(caller: Caller, request: Message) -> None:
-    """Record what a change of the whole cluster asks for. The request must hold no secret."""
+    """Audit a request for a cluster-wide change. The request must hold no secret."""
     if caller.identity is not None:
         change = " ".join(str(request)[:_REQUEST_LENGTH_MAX].split())
         audit("requested", caller=str(caller.identity), change=change)

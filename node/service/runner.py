@@ -47,7 +47,7 @@ class Calls:
 
 
 class CallRunner:
-    """See the module."""
+    """Runs and counts the calls of a node's listeners."""
 
     def __init__(
         self, raft_group: RaftGroup, cluster: str, handlers: dict[Method, Handler], throttle: Throttle
@@ -62,7 +62,7 @@ class CallRunner:
 
     async def run(self, method: Method, request: bytes, call: ListenerCall) -> bytes | None:
         """Run a call to its end; return the response of a unary call that succeeded."""
-        began_s, code = perf_counter(), "CANCELLED"  # unless it ends otherwise, the caller hung up
+        began_s, code = perf_counter(), "CANCELLED"  # unless it ends otherwise, the caller disconnected
         if method.is_stream:
             self.calls.open_streams[method.short_name] += 1
         try:

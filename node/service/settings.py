@@ -1,6 +1,6 @@
 """SettingsService: shows all settings, and changes those that the cluster shares.
 
-A limit of the log is first that of each node's configuration, and then whatever the cluster has set.
+Each node's configuration sets a limit of the log, unless a cluster-wide setting overrides it.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ LIMITS: Final[Mapping[str, entry_pb2.LogLimit]] = {
     "log.replay_bytes": entry_pb2.LOG_REPLAY_BYTES,
     "log.clean_undo": entry_pb2.LOG_CLEAN_UNDO_MS,
 }
-DEFAULT: Final = "default"  # the nodes' configurations count again
+DEFAULT: Final = "default"  # the nodes' configurations apply again
 NONE: Final = "none"  # no limit
 _RETENTION: Final = ("log.retention_bytes", "log.retention_age")
 _AGE_MS_MIN: Final = 1_000
@@ -48,7 +48,7 @@ pb = service_pb2
 
 
 class SettingsService:
-    """See the module."""
+    """Lists replicated and local settings, and changes the replicated ones."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter, config: Config) -> None:
         self._raft_group = raft_group
@@ -128,7 +128,7 @@ class SettingsService:
         return entry_pb2.Operation(set_log_limit=limit)
 
     def _described(self, own: ShownSetting) -> service_pb2.Setting:
-        """Return a setting as it counts: the cluster's, if it has one."""
+        """Return a setting's effective value: the cluster's, if it has one."""
         value, source = own.value, own.source
         limit = LIMITS.get(own.key)
         agreed = self._machine.log_limits.get(limit) if limit is not None else None

@@ -1,7 +1,7 @@
-"""Throttle: holds back clients that write, read or ask more than their quota.
+"""Throttle: delays clients that exceed their quota of writes, reads or requests.
 
-A stream is written or read later, and its caller sees nothing but that. A single request waits for a second
-at most, and is refused then: its caller waits longer, and asks again. Responses say how long it was.
+A stream is only slowed down. A unary request waits for at most a second and is then refused; its caller backs
+off and retries. Responses report the throttle time.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ READING: Final = "consume_bytes_per_s"
 ASKING: Final = "requests_per_s"
 _UNITS: Final = {WRITING: "bytes", READING: "bytes", ASKING: "requests"}
 
-_BURST_S: Final = 1.0  # who was silent for so long may go on at once
+_BURST_S: Final = 1.0  # a client that was idle this long may continue at once
 _WAIT_S: Final = 1.0  # of a single request
-_LOOK_S: Final = 1.0  # the quota may be another meanwhile
+_LOOK_S: Final = 1.0  # the quota may change meanwhile
 _OWNERS_MAX: Final = 10_000  # whose debts are remembered
 
 
 class Throttle:
-    """See the module. The last request may go beyond the quota: the next one waits for it."""
+    """Charges owners against their quotas. A request may exceed the quota; the next one then waits."""
 
     def __init__(self, machine: LogMachine) -> None:
         self.held_s: Counter[tuple[str, str]] = Counter()  # by the pattern of the quota, and its kind
@@ -38,7 +38,7 @@ class Throttle:
         self._machine = machine
         self._quotas: tuple[Quota, ...] = ()  # that `_limits` was made from
         self._limits: dict[tuple[str, str], tuple[int, str]] = {}  # by owner and kind: limit, pattern
-        self._paid_s: dict[tuple[str, str], float] = {}  # when all is paid that was written or read
+        self._paid_s: dict[tuple[str, str], float] = {}  # when all bytes written or read are paid for
 
     @property
     def limits(self) -> Iterator[tuple[str, str, int]]:
@@ -50,18 +50,18 @@ class Throttle:
 
     @property
     def is_active(self) -> bool:
-        """Are there any quotas?"""
+        """Return whether any quota is set."""
         return bool(self._machine.quotas)
 
     async def wait(self, owner: str, kind: str, size: int) -> int:
-        """Return when the owner may write or read so much: after so many ms."""
+        """Wait until the owner may write or read this much; return the wait in ms."""
         began_s = asyncio.get_running_loop().time()
         while (left_s := self._charge(owner, kind, size)) > 0:  # noqa: ASYNC110 - time is what it waits for
             await asyncio.sleep(min(left_s, _LOOK_S))
         return self._held(owner, kind, began_s)
 
     async def allow(self, owner: str, kind: str, size: int) -> int:
-        """Do the same for a single request. Raises Refusal (BUSY) if it would take long."""
+        """Like `wait`, for a unary request. Raises Refusal (BUSY) if the wait would be long."""
         began_s = asyncio.get_running_loop().time()
         while (left_s := self._charge(owner, kind, size)) > 0:
             if asyncio.get_running_loop().time() + left_s > began_s + _WAIT_S:
@@ -72,31 +72,31 @@ class Throttle:
         return self._held(owner, kind, began_s)
 
     def owe(self, owner: str, kind: str, size: int) -> None:
-        """Charge the owner for what it has got already: its next request waits for that."""
+        """Charge the owner for data already transferred, which delays its next request."""
         if self._charge(owner, kind, size):
             self._paid_s[_client(owner), kind] += size / self._limit(owner, kind)[0]
 
     def debt_s(self, owner: str, kind: str) -> float:
-        """Return how long the owner has to wait until it has paid for what it got."""
+        """Return how long the owner must wait to be within its quota again."""
         if not self._limit(owner, kind)[0]:
             return 0.0
         return max(0.0, self._paid_s.get((_client(owner), kind), 0.0) - asyncio.get_running_loop().time())
 
     def count_held(self, owner: str, kind: str, held_s: float) -> None:
-        """Count time for which a listener has held an owner back itself."""
+        """Count time for which a listener has throttled an owner itself."""
         if pattern := self._limit(owner, kind)[1]:
             self.held_s[pattern, kind] += held_s  # type: ignore[assignment]  # typeshed knows only counts
 
     def _held(self, owner: str, kind: str, since_s: float) -> int:
         held_s = asyncio.get_running_loop().time() - since_s
         _, pattern = self._limit(owner, kind)
-        if held_s <= 0 or not pattern:  # no quota is for this owner
+        if held_s <= 0 or not pattern:  # no quota applies to this owner
             return 0
         self.count_held(owner, kind, held_s)
         return int(held_s * 1000)
 
     def _charge(self, owner: str, kind: str, size: int) -> float:
-        """Charge the owner; return 0.0, or how long to wait before."""
+        """Charge the owner and return 0.0, or return how long it must wait first."""
         limit, _ = self._limit(owner, kind)
         if not limit:
             return 0.0
@@ -123,7 +123,7 @@ class Throttle:
 
 
 def lowest_limit(quotas: Iterable[Quota], owner: str, kind: str) -> tuple[int, str]:
-    """Return the lowest limit that is for this owner, and the pattern of its quota; 0: there is none."""
+    """Return the lowest limit that applies to this owner (0 if none), and its quota's pattern."""
     if owner == AUDITOR.name:  # a quota for "*" must not silence the audit topic
         return 0, ""
     limits = [(getattr(each, kind), each.clients) for each in quotas if fnmatchcase(owner, each.clients)]
@@ -131,5 +131,5 @@ def lowest_limit(quotas: Iterable[Quota], owner: str, kind: str) -> tuple[int, s
 
 
 def _client(owner: str) -> str:
-    """Return who pays: of a connection without a name the address, whatever its port."""
+    """Return the client to charge. For an unnamed connection, that is its address without the port."""
     return owner.rpartition(":")[0] if owner.startswith(("ipv4:", "ipv6:")) else owner

@@ -33,7 +33,7 @@ _DESCRIBE_US = 15  # for a topic, without its partitions
 
 
 class TopicService:
-    """The leader does changes; every node answers the rest from its own state."""
+    """The leader makes changes; any node serves reads from its own state."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter, *, is_auditing: bool) -> None:
         """`is_auditing`: this node writes the audit topic, so it may not be deleted."""
@@ -117,7 +117,7 @@ class TopicService:
 
     @handles(Method.REDACT)
     async def redact(self, raw: bytes, call: Call) -> bytes:
-        """Hide records for good, and describe the topic."""
+        """Hide records permanently, and describe the topic."""
         request = parse(service_pb2.RedactRequest, raw)
         call.caller.require(request.name)
         require_changeable(call.caller, self._machine, request.name)
@@ -234,7 +234,7 @@ class TopicService:
 
     @handles(Method.MEASURE_TOPIC)
     async def measure(self, raw: bytes, call: Call) -> bytes:
-        """Return how much of a topic this node stores, and from when to when."""
+        """Return how much of a topic this node stores, and its time range."""
         request = parse(service_pb2.MeasureTopicRequest, raw)
         call.caller.require(request.name)
         asked = raft_index_after(self._machine, request.after)
@@ -267,7 +267,7 @@ class TopicService:
 
 
 def describe(topic: Topic, archived: ArchivedTopic | None = None) -> service_pb2.TopicDescription:
-    """Return the topic as responses have it."""
+    """Return the topic's description for a response."""
     partitions = [
         service_pb2.PartitionDescription(
             partition=number, start_offset=each.start_offset, high_watermark=each.next_offset

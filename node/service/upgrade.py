@@ -20,7 +20,7 @@ from quorumlog.storage.format import KIND_MEMBERSHIP
 
 
 class UpgradeService:
-    """See the module."""
+    """Handles requests to raise the feature level."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter, statuses: StatusSource) -> None:
         self._raft_group = raft_group
@@ -29,7 +29,7 @@ class UpgradeService:
 
     @handles(Method.UPGRADE)
     async def upgrade(self, raw: bytes, call: Call) -> bytes:
-        """Raise the level as far as asked, or as all members can follow."""
+        """Raise the level to the requested one, or to the highest that all members support."""
         request = parse(service_pb2.UpgradeRequest, raw)
 
         async def apply(left_s: float) -> bytes:
@@ -84,7 +84,7 @@ class UpgradeService:
         return result.level
 
     def _common_level(self) -> int:
-        """Return the highest level that all members know. One that is absent can follow none."""
+        """Return the highest level that all members support. An absent member supports none."""
         levels = self._levels()
         self._check_present(levels)
         return max(min(levels.values()), self._raft_group.machine.feature_level)

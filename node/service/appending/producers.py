@@ -1,4 +1,4 @@
-"""ProducerService: opens producers; lists and forgets those with names."""
+"""ProducerService: the RPCs for producer ids and names."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from quorumlog.proto.reason import Reason
 
 
 class ProducerService:
-    """See the module."""
+    """Opens producers, and lists and deletes named producers."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
@@ -25,7 +25,7 @@ class ProducerService:
 
     @handles(Method.OPEN_PRODUCER)
     async def open(self, raw: bytes, call: Call) -> bytes:
-        """Give a producer id, or a new epoch of one."""
+        """Allocate a producer id, or a new epoch for an existing one."""
         request = parse(service_pb2.OpenProducerRequest, raw)
         if request.raft_group != RAFT_GROUP:
             raise Refusal(Reason.BAD_REQUEST, f"raft_group: expected {RAFT_GROUP}, got {request.raft_group}")
@@ -62,7 +62,7 @@ class ProducerService:
 
     @handles(Method.LIST_PRODUCERS)
     async def list(self, raw: bytes, call: Call) -> bytes:
-        """Name the producers that have names, with the marks that the cluster keeps for them."""
+        """List the named producers with their stored marks."""
         request = parse(service_pb2.ListProducersRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
@@ -83,7 +83,7 @@ class ProducerService:
 
     @handles(Method.FORGET_PRODUCER)
     async def forget(self, raw: bytes, call: Call) -> bytes:
-        """Forget a name and its mark."""
+        """Delete a producer's name and its mark."""
         request = parse(service_pb2.ForgetProducerRequest, raw)
         audit_request(call.caller, request)
 

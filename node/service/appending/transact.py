@@ -32,7 +32,7 @@ _MIB: Final = 1 << 20
 
 
 class TransactService:
-    """See the module."""
+    """Validates a transaction and proposes it as one command."""
 
     def __init__(
         self, raft_group: RaftGroup, router: WriteRouter, limits: Limits, throttle: Throttle
@@ -146,7 +146,7 @@ class TransactService:
         return entry_pb2.Operation(commit_offsets=offsets)
 
     def _settles(self, settles: Iterable[service_pb2.JobSettle], call: Call) -> Iterator[entry_pb2.Operation]:
-        """Yield the ends of records of queues: one operation for each partition."""
+        """Yield the job acknowledgements, as one operation per partition."""
         offsets: dict[Where, Settled] = {}
         for each in settles:
             group = group_of(self._raft_group.machine.groups.find(each.group_id))
@@ -160,7 +160,7 @@ class TransactService:
             offsets.setdefault(where, Settled()).add((each.offset, each.offset + 1))
         for where, settled in offsets.items():
             settle = where.settle_runs(settled.runs)
-            settle.require_open = True  # of two consumers that have it in hand, one writes results
+            settle.require_open = True  # if two workers hold the job, only one writes results
             yield entry_pb2.Operation(settle=settle)
 
     def _response(self, committed: Committed, guards: int, appends: int) -> service_pb2.TransactResponse:
@@ -184,7 +184,7 @@ def _result(appended: object) -> service_pb2.TransactResult:
 
 
 def _check_size(request: service_pb2.TransactRequest) -> None:
-    """Raise Refusal unless the transaction fits into an entry, and its repeat can be answered in full."""
+    """Raise Refusal unless the transaction fits into an entry, and a retry can get a full response."""
     batches: Sequence[service_pb2.TopicBatch] = request.batches
     if not request.producer_id or not request.number:
         raise Refusal(Reason.BAD_REQUEST, "a transaction requires a producer id and a number of at least 1")

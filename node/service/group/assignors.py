@@ -1,4 +1,4 @@
-"""Assignors: share the partitions of topics out among the members of a group.
+"""Assignors: distribute the partitions of topics among the members of a group.
 
 sticky   as even as may be, with the fewest moves
 range    equal partition numbers of several topics go to one member: for joins by key
@@ -20,8 +20,8 @@ Assignor: TypeAlias = Callable[[_Topics, _Readers, Mapping[Place, int]], Owners]
 def sticky(topics: _Topics, readers: _Readers, current: Mapping[Place, int]) -> Owners:
     """Return an owner for each partition that has a reader.
 
-    `current`: who has what.
-    Among members that read the same topics, no one gets more than one partition more than another.
+    `current` is the existing assignment. Among members that read the same topics, partition counts differ by
+    at most one.
     """
     loads = _Loads(readers)
     owners: Owners = {}
@@ -43,7 +43,7 @@ def sticky(topics: _Topics, readers: _Readers, current: Mapping[Place, int]) -> 
 
 
 def ranges(topics: _Topics, readers: _Readers, current: Mapping[Place, int]) -> Owners:
-    """Return an owner for each partition: neighbours go together, in the order of the members."""
+    """Return an owner for each partition, assigning contiguous ranges in member order."""
     owners: Owners = {}
     for topic_id, partitions in topics.items():
         members = readers[topic_id]
@@ -57,18 +57,18 @@ ASSIGNORS: Final[Mapping[str, Assignor]] = {"": sticky, "sticky": sticky, "range
 
 
 class _Loads:
-    """How many partitions each member has, and who has the fewest of a topic's readers."""
+    """Counts each member's partitions, and finds the least loaded reader of a topic."""
 
     def __init__(self, readers: _Readers) -> None:
         self.of = dict.fromkeys((member for members in readers.values() for member in members), 0)
         self._sides = {topic_id: tuple(members) for topic_id, members in readers.items()}
-        # One heap for all topics with the same readers. An entry whose load is no longer true is skipped.
+        # One heap for all topics with the same readers. Entries with a stale load are skipped.
         self._heaps = {side: [(0, member) for member in side] for side in self._sides.values()}
 
     def add(self, member: int, count: int) -> None:
         """Change a member's load."""
         self.of[member] += count
-        if count < 0:  # a load that rose is found out when it is met
+        if count < 0:  # an increased load is corrected lazily
             for side, heap in self._heaps.items():
                 if member in side:
                     heapq.heappush(heap, (self.of[member], member))

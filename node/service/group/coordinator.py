@@ -1,10 +1,10 @@
-"""Coordinator: what a leader decides for the consumer groups.
+"""Coordinator: the leader's decisions for consumer groups.
 
     heard(), disconnected()   <- members      due(), decide() -> operations to propose
     changed()                 <- the log
 
-Each operation names the state that it was decided from. If that has changed, the state machine refuses it,
-and the group is looked at again.
+Each operation names the state that it is based on. If that state has changed, the state machine refuses the
+operation, and the group is evaluated again.
 """
 
 from __future__ import annotations
@@ -23,23 +23,24 @@ from quorumlog.node.service.group.assignors import ASSIGNORS, Owners, Place
 from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
 
-# A member whose connection broke is back within this time, or its process is gone.
+# A disconnected member reconnects within this time, unless its process has ended.
 GONE_S: Final = 5.0
-# Members that start together are assigned together: so long after the last one, so long after the first.
+# Members that start together are assigned together: the delay after the last join, and the maximum delay
+# after the first.
 GATHER_S: Final = 0.2
 GATHER_S_MAX: Final = 2.0
 GIVE_BACK_S: Final = 60.0
 MOVES_MAX: Final = 2_048  # in one entry: applying it and telling the members takes about 15 ms
 _TOPICS_MAX: Final = 512  # in one entry: applying a topic costs as much as ten moves
-_RETRY_S: Final = 1.0  # for what was proposed and did not come
-_FULL_S: Final = 60.0  # for what has no room
+_RETRY_S: Final = 1.0  # for a proposal that was not applied
+_FULL_S: Final = 60.0  # for an operation that exceeded the state's capacity
 _STEP_S_MAX: Final = 1.0
 
 
 class LeaseClock:
-    """Advances by a second at most between two looks.
+    """A clock that advances by at most one second between two readings.
 
-    A leader that slept, or was busy, has heard no member meanwhile. It must not take that for their death.
+    A leader that was suspended or busy has received no heartbeats, and must not expire members for that.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:
@@ -56,7 +57,7 @@ class LeaseClock:
 
 
 class Coordinator:
-    """See the module. Times are those of a LeaseClock."""
+    """Expires members and assigns partitions, without I/O. Times come from a LeaseClock."""
 
     def __init__(
         self,
@@ -67,15 +68,15 @@ class Coordinator:
         self._groups = groups
         self._topics = topics
         self._leases: dict[int, float] = {}  # member id -> when it ends
-        self._looks: dict[int, float] = {}  # group id -> when to look at it next; idle groups are absent
+        self._looks: dict[int, float] = {}  # group id -> next evaluation; idle groups are absent
         self._epochs: dict[int, tuple[int, float]] = {}  # group id -> epoch, and since when it is known
-        self._unsettled: dict[int, float] = {}  # group id -> since when its assignment is not as it should be
+        self._unsettled: dict[int, float] = {}  # group id -> since when it has needed a rebalance
         self._readers = readers
-        self._asked: dict[tuple[int, Place, int], float] = {}  # group, place, grant -> when it is taken
-        self._stalled: dict[int, set[int]] = {}  # group id -> ids of members whose programs ask for nothing
+        self._asked: dict[tuple[int, Place, int], float] = {}  # group, place, grant -> when it is revoked
+        self._stalled: dict[int, set[int]] = {}  # group id -> ids of members that have stopped polling
 
     def start(self, now_s: float) -> None:
-        """Begin to lead: every member has its whole lease."""
+        """Start coordinating, with a full lease for every member."""
         self._leases.clear()
         self._epochs.clear()
         self._unsettled.clear()
@@ -94,7 +95,7 @@ class Coordinator:
         self._leases[member.member_id] = now_s + member.lease_ms / 1000
 
     def works(self, group_id: int, member: Member, busy_ms: int, now_s: float) -> bool:
-        """Note for how long a member's program has not asked for records; return whether that is news."""
+        """Record how long a member has not polled; return whether its status changed."""
         group = self._groups.find(group_id)
         if isinstance(group, Refused):
             return False
@@ -107,7 +108,7 @@ class Coordinator:
         return True
 
     def disconnected(self, member: Member, now_s: float) -> None:
-        """Note that a member's connection broke. One with an instance id is being started again, perhaps."""
+        """Note that a member disconnected. A static member may be restarting."""
         if not member.instance_id and member.member_id in self._leases:
             ends_s = min(self._leases[member.member_id], now_s + GONE_S)
             self._leases[member.member_id] = ends_s
@@ -127,7 +128,7 @@ class Coordinator:
             self._looks[group_id] = now_s
 
     def topics_changed(self, now_s: float) -> None:
-        """Note that topics came or went: an assignment that had no room may have some now."""
+        """Note that topics were created or deleted: an assignment that did not fit may fit now."""
         self._looks.update(dict.fromkeys(self._unsettled, now_s))
 
     @property
@@ -136,7 +137,7 @@ class Coordinator:
         return min(self._looks.values(), default=float("inf"))
 
     def due(self, now_s: float) -> list[int]:
-        """Return the groups to decide about now."""
+        """Return the groups to evaluate now."""
         return [group_id for group_id, at_s in self._looks.items() if at_s <= now_s]
 
     def decide(self, group_id: int, now_s: float) -> entry_pb2.Operation | None:
@@ -155,7 +156,7 @@ class Coordinator:
         return operation
 
     def refused(self, group_id: int, now_s: float) -> None:
-        """Note that an operation has no room in the state. Something has to change first."""
+        """Note that an operation exceeded the state's capacity. It cannot succeed until something changes."""
         if group_id in self._looks:
             self._looks[group_id] = now_s + _FULL_S
 
@@ -166,10 +167,10 @@ class Coordinator:
             times.append(self._settles_s(group))
         return min(times, default=float("inf"))
 
-    # Members that are gone.
+    # Expired members.
 
     def _leaving(self, group: Group, now_s: float) -> entry_pb2.Operation | None:
-        for member in group.members.values():  # one that joined just now, and may have hung up meanwhile
+        for member in group.members.values():  # one that joined just now, and may have disconnected meanwhile
             self._leases.setdefault(member.member_id, now_s + min(GONE_S, member.lease_ms / 1000))
         gone = [member_id for member_id in group.members if self._leases[member_id] <= now_s]
         if not gone:
@@ -179,7 +180,7 @@ class Coordinator:
         )
         return entry_pb2.Operation(leave_group=leaving)
 
-    # Partitions that were not given back.
+    # Partitions that were not released.
 
     def _taking(self, group: Group, now_s: float) -> entry_pb2.Operation | None:
         asked: dict[tuple[int, Place, int], float] = {}
@@ -197,7 +198,7 @@ class Coordinator:
         return _take(group, late, f"not given back within {GIVE_BACK_S:.0f} s")
 
     def _taking_over(self, group: Group) -> entry_pb2.Operation | None:
-        """Take the partitions of members whose programs ask for nothing, if others can read them."""
+        """Revoke the partitions of members that have stopped polling, if others can read them."""
         stalled = self._stalled.get(group.group_id)
         if not stalled:
             return None
@@ -212,7 +213,7 @@ class Coordinator:
         seconds = group.settings.stall_ms / 1000
         return _take(group, theirs, f"its program has asked for no record for {seconds:g} s")
 
-    # Who gets what.
+    # Assignment.
 
     def _assignment(self, group: Group, now_s: float) -> entry_pb2.Operation | None:
         moves = self._moves(group)
@@ -242,11 +243,11 @@ class Coordinator:
         return min(last_s + GATHER_S, self._unsettled[group.group_id] + GATHER_S_MAX)
 
     def _moves(self, group: Group) -> Owners:
-        """Return the partitions that are to get another owner, or one at all."""
+        """Return the partitions that need a new owner, or a first one."""
         read = self._readers.of(group)
         if stalled := self._stalled.get(group.group_id):
             read = {topic_id: _able(group, topic_id, read[topic_id], stalled) for topic_id in read}
-        if group.kind == entry_pb2.GROUP_QUEUE:  # its members share each partition: it only has to begin
+        if group.kind == entry_pb2.GROUP_QUEUE:  # members share each partition, so it only needs a start
             return dict.fromkeys(self._unread(group, read), 0)
         current = dict(_effective(group))
         partitions = {topic_id: self._readable(group, topic_id) for topic_id in read}
@@ -265,7 +266,7 @@ class Coordinator:
                     yield topic_id, partition
 
     def _readable(self, group: Group, topic_id: int) -> list[int]:
-        """Return the partitions that can be given out: all but those that wait for a seek."""
+        """Return the assignable partitions: all except those that wait for a seek."""
         topic = self._topics.with_id(topic_id)
         assert topic is not None, f"topic {topic_id} is there"
         stopped = group.topics[topic_id].stopped_at if topic_id in group.topics else {}
@@ -275,7 +276,7 @@ class Coordinator:
 def _take(
     group: Group, places: Mapping[int, Sequence[tuple[int, int]]], reason: str
 ) -> entry_pb2.Operation | None:
-    """Return the operation that takes partitions from their members; by topic: partition and grant."""
+    """Return the operation that revokes partitions, given as partition and grant by topic."""
     if not places:
         return None
     topics = [
@@ -291,7 +292,7 @@ def _take(
 
 
 def _able(group: Group, topic_id: int, members: list[int], stalled: Collection[int]) -> list[int]:
-    """Return the readers of a topic that ask for records; if none does, those that have partitions."""
+    """Return a topic's readers that are polling, or else those that own partitions."""
     owners = group.topics[topic_id].owners if topic_id in group.topics else ()
     able = [member for member in members if member not in stalled]
     return able or [member for member in members if member in owners] or members

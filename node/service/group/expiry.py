@@ -1,4 +1,4 @@
-"""Expiry: deletes the groups, and forgets the names of producers, that no one has used for long."""
+"""Expiry: deletes groups and producer names that have long been unused."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ UNUSED_NAME_MS: Final = 7 * _DAY_MS  # of a producer without a mark; the others 
 
 
 def expired(groups: Iterable[Group], machine: LogMachine, now_ms: int) -> Iterator[entry_pb2.DeleteGroup]:
-    """Yield what deletes a group, unless it is used in the meantime.
+    """Yield operations that each delete a group, unless it is used in the meantime.
 
-    A group is used by its members, and without members by commits, seeks, settings, and jobs that wait.
-    One from a backup stays until it was used again.
-    `now_ms`: by the retention clock, so that one wrong clock deletes no group.
+    A group is in use if it has members, commits, seeks, setting changes or waiting jobs. A group restored
+    from a backup is retained until it has been used again. `now_ms` comes from the retention clock, so that
+    one wrong clock cannot delete a group.
     """
     for group in groups:
         after_ms = _expires_after_ms(group, machine)
@@ -35,14 +35,14 @@ def expired(groups: Iterable[Group], machine: LogMachine, now_ms: int) -> Iterat
 
 
 def unused_names(producers: Iterable[Producer], now_ms: int) -> Iterator[entry_pb2.ForgetProducers]:
-    """Yield what forgets the name of a producer, unless it is used in the meantime."""
+    """Yield operations that each delete a producer name, unless it is used in the meantime."""
     for producer in producers:
         if producer.name and not producer.mark and producer.used_ms + UNUSED_NAME_MS <= now_ms:
             yield entry_pb2.ForgetProducers(producer_ids=[producer.producer_id], used_ms=producer.used_ms)
 
 
 def _has_delayed(group: Group, topics: Topics) -> bool:
-    """Do jobs wait for their time that were sent to this queue?"""
+    """Return whether this queue has delayed jobs that are still waiting."""
     topic = topics.named(topic_of(group.group_id))
     if topic is None:
         return False

@@ -31,10 +31,10 @@ logger = logging.getLogger(__name__)
 
 _CONFIRM_S: Final = 5.0
 _STEP_PAUSE_S: Final = 0.05  # between the steps of a large assignment: no write waits for two of them
-_LOOK_S_MAX: Final = 0.5  # the lease clock takes no longer steps than a second
+_LOOK_S_MAX: Final = 0.5  # the lease clock advances by at most a second per reading
 _EXPIRY_S: Final = 60.0
 
-Holdings = dict[int, list[tuple[int, int]]]  # member id -> topic id and partition of what it has
+Holdings = dict[int, list[tuple[int, int]]]  # member id -> its (topic id, partition) pairs
 
 
 class Session(Protocol):
@@ -47,7 +47,7 @@ class Session(Protocol):
 
 
 class GroupKeeper:
-    """See the module."""
+    """Connects the coordinator to the log and to the members' sessions."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._sessions: dict[int, tuple[Session, int]] = {}  # the newest of each member, and its group's id
@@ -59,15 +59,15 @@ class GroupKeeper:
         self._clock: LeaseClock | None = None  # while this node coordinates
         self._awake = Signal()
         self._topics_seen = 0, 0, 0
-        self._holdings: dict[int, Holdings] = {}  # by group id; made when asked for
+        self._holdings: dict[int, Holdings] = {}  # by group id; built on demand
         raft_group.consensus.on_applied.append(self._on_applied)
 
     # For the members' sessions.
 
     def attach(self, session: Session, member_id: int, group_id: int) -> None:
-        """Tell a session whenever partitions of its group move, and when the leadership ends.
+        """Notify a session of each rebalance of its group, and of the end of the leadership.
 
-        An older one of the same member ends: what it still says comes late.
+        An older session of the same member is ended, because its messages are stale.
         """
         older = self._sessions.pop(member_id, None)
         self._sessions[member_id] = session, group_id
@@ -75,7 +75,7 @@ class GroupKeeper:
             older[0].stop(Refusal(Reason.DROPPED, "the member has reconnected on another stream"))
 
     def detach(self, session: Session, member_id: int, member: Member | None) -> None:
-        """End what attach() has begun; `member`: it has not left, so it may be gone."""
+        """Undo attach(). `member` is given if it has not left the group, so it may have failed."""
         attached = self._sessions.get(member_id)
         if attached is None or attached[0] is not session:
             return
@@ -90,12 +90,12 @@ class GroupKeeper:
             self._coordinator.heard(member, self._clock())
 
     def works(self, group_id: int, member: Member, busy_ms: int) -> None:
-        """Note for how long a member's program has not asked for records."""
+        """Record how long a member has not polled."""
         if self._clock is not None and self._coordinator.works(group_id, member, busy_ms, self._clock()):
             self._awake.fire()
 
     def held_by(self, group: Group, member_id: int) -> Sequence[tuple[int, int]]:
-        """Return topic id and partition of all that a member has: the same object until partitions move."""
+        """Return a member's (topic id, partition) pairs. The object is the same until the next rebalance."""
         holdings = self._holdings.get(group.group_id)
         if holdings is None:
             holdings = self._holdings[group.group_id] = {}
@@ -147,7 +147,7 @@ class GroupKeeper:
         """See Duty: coordinate groups and queues, and delete unused ones."""
         consensus = self._raft_group.consensus
         while True:
-            try:  # then the state has everything that earlier leaders did
+            try:  # then all earlier leaders' entries are applied
                 await consensus.wait_applied(await consensus.read_index(_CONFIRM_S), _CONFIRM_S)
                 break
             except (RaftError, TimeoutError):
@@ -177,7 +177,7 @@ class GroupKeeper:
                 await self._awake.wait(seen, wait_s if self._coordinator.next_s < float("inf") else None)
 
     async def _expire(self) -> None:
-        """Delete the groups and forget the producers that no one has used for long."""
+        """Delete the groups and producer names that have long been unused."""
         while True:
             await asyncio.sleep(_EXPIRY_S)
             now_ms = self._raft_group.consensus.retention_time_ms
@@ -195,7 +195,7 @@ class GroupKeeper:
         try:
             await run_alone(self._raft_group, operation, PROPOSAL_S)
             logger.info("deleted %s, which expired after a long time without use", what)
-        except (Refusal, RaftError) as error:  # it is used again; or a later look does it
+        except (Refusal, RaftError) as error:  # in use again, or retried at the next check
             logger.debug("did not delete expired %s: %s", what, error)
         except Exception:
             logger.exception("failed to delete expired %s", what)
@@ -206,11 +206,11 @@ class GroupKeeper:
             queue_id = queue_id_of(topic)
             if queue_id is not None and isinstance(self._machine.groups.find(queue_id), Refused):
                 deletion = entry_pb2.DeleteTopic(topic_id=topic.topic_id)
-                with contextlib.suppress(Refusal, RaftError):  # a later look does it
+                with contextlib.suppress(Refusal, RaftError):  # retried at the next check
                     await run_alone(self._raft_group, entry_pb2.Operation(delete_topic=deletion), PROPOSAL_S)
 
     async def _look_at(self, group_id: int, now_s: float) -> None:
-        """Replicate the next decision about a group. No error harms other groups."""
+        """Replicate the next decision about a group. An error does not affect other groups."""
         try:
             operation = self._coordinator.decide(group_id, now_s)
             if operation is None:
@@ -219,7 +219,7 @@ class GroupKeeper:
                 await run_alone(self._raft_group, operation, PROPOSAL_S)
                 if sum(len(each.partitions) for each in operation.assign_partitions.topics) >= MOVES_MAX:
                     await asyncio.sleep(_STEP_PAUSE_S)
-        except Refusal as refusal:  # the group has changed since, or the state has no room
+        except Refusal as refusal:  # the group has changed since, or the state is full
             logger.debug("group %d: %s", group_id, refusal)
             if refusal.refused.reason is Reason.BAD_REQUEST:
                 self._coordinator.refused(group_id, now_s)

@@ -1,7 +1,7 @@
 """MemberPartitions: the partitions of an ordered group's member.
 
-It tells the member what has changed against what the member was told before, so it makes no difference how a
-change came about: an assignment, a seek, or a new leader.
+Each update is the difference from what the member was last sent. So the cause of a change does not matter: an
+assignment, a seek, or a new leader.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ pb = service_pb2
 
 
 class MemberPartitions:
-    """See the module, and Holdings."""
+    """The Holdings of an ordered group's member: sends assignments and handles commits."""
 
     def __init__(
         self,
@@ -41,10 +41,10 @@ class MemberPartitions:
         self._group_id = group_id
         self._member_id = member_id
         self._owner = owner
-        self._told: dict[tuple[int, int], int] = {}  # topic id and partition -> the grant it knows of
+        self._told: dict[tuple[int, int], int] = {}  # topic id and partition -> the last grant sent
         self._names: dict[int, str] = {}  # of the topics it was told of
-        self._asked: dict[tuple[int, int], int] = {}  # to give back: the grant
-        self._releasing: set[tuple[int, int]] = set()  # it gives them back now
+        self._asked: dict[tuple[int, int], int] = {}  # revocation requested: the grant
+        self._releasing: set[tuple[int, int]] = set()  # being released now
         self._compared: object = None  # the result of held_by() that the member was last told about
         for each in held:
             self._told[each.topic_id, each.partition] = each.granted_at
@@ -56,7 +56,7 @@ class MemberPartitions:
         return pb.GroupMessage(committed=await self._commit(message.commit))
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
-        """See Holdings: what was done is not done again."""
+        """Return the final commit, so that processed records are not redelivered."""
         if not leave.offsets:
             return ()
         offsets = entry_pb2.CommitOffsets(
@@ -65,7 +65,7 @@ class MemberPartitions:
         return [entry_pb2.Operation(commit_offsets=offsets)]
 
     def end(self) -> None:
-        """See Holdings."""
+        """Handle the end of the stream."""
 
     async def _commit(self, commit: service_pb2.MemberCommit) -> service_pb2.MemberCommitted:
         answer = pb.MemberCommitted(number=commit.number)
@@ -77,7 +77,7 @@ class MemberPartitions:
             keep=commit.keep,
         )
         places = {(each.topic_id, each.partition) for each in commit.offsets if commit.release}
-        self._releasing |= places  # they are neither given again nor lost meanwhile
+        self._releasing |= places  # they are neither reassigned nor lost meanwhile
         try:
             committed, _ = await run_alone(
                 self._raft_group,
@@ -148,7 +148,7 @@ class MemberPartitions:
         if lost.partitions:
             yield pb.GroupMessage(lost=lost)
         if given.partitions:
-            # An offset may have been committed long after the grant: a node that is behind has no such
+            # An offset may have been committed long after the assignment, so a lagging node may lack that
             # record.
             given.token = token_at(self._machine, self._machine.applied_index)
             yield pb.GroupMessage(give=given)

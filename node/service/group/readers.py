@@ -11,17 +11,17 @@ from quorumlog.proto.delays import PREFIX, topic_of
 
 
 class Readers:
-    """See the module. Patterns are matched once, until topics come or go."""
+    """Resolves subscriptions to topics. Pattern matches are cached until the set of topics changes."""
 
     def __init__(self, topics: Topics) -> None:
         self._topics = topics
-        self._matching: dict[str, list[int]] = {}  # glob -> ids of the topics that it stands for
+        self._matching: dict[str, list[int]] = {}  # glob -> ids of the topics that it matches
         self._subscriptions: dict[int, set[str]] = {}  # group id -> its members' topic names and globs
         self._by_name: dict[str, set[int]] = {}  # ids of the groups that subscribe to a name
         self._by_glob: dict[str, set[int]] = {}
 
     def topics_changed(self) -> None:
-        """Note that topics came or went."""
+        """Note that topics were created or deleted."""
         self._matching.clear()
 
     def follow(self, group_id: int, group: Group | None) -> None:
@@ -54,7 +54,7 @@ class Readers:
             named = (self._topics.named(name) for name in member.topics)
             ids = {topic.topic_id for topic in named if topic is not None}
             matching = set[int]().union(*map(self.matching, member.globs))
-            matching.discard(group.settings.dead_letters)  # a pattern must not lead them round and round
+            matching.discard(group.settings.dead_letters)  # a pattern must not make them loop
             for topic_id in sorted(ids | matching):
                 readers.setdefault(topic_id, []).append(member.member_id)
         later = self._topics.named(topic_of(group.group_id))
@@ -63,7 +63,7 @@ class Readers:
         return readers
 
     def matching(self, glob: str) -> list[int]:
-        """Return the ids of the topics that a pattern stands for."""
+        """Return the ids of the topics that a pattern matches."""
         if glob not in self._matching:
             self._matching[glob] = [
                 topic.topic_id

@@ -1,4 +1,4 @@
-"""What requests about groups have in common."""
+"""Validation and conversion shared by group requests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quorumlog.proto.reason import Reason
 async def group_named(
     raft_group: RaftGroup, wanted: entry_pb2.CreateGroup, caller: Caller, timeout_s: float
 ) -> Group:
-    """Return the group of that name, made as `wanted` if there is none. Only the leader calls it.
+    """Return the group of that name, created as `wanted` if there is none. Only the leader calls it.
 
     Raises Refusal, raft.errors.
     """
@@ -58,7 +58,7 @@ def settings_of(
 ) -> entry_pb2.GroupSettings:
     """Return a group's settings with the topic of its dead letters. Raises Refusal.
 
-    The cluster writes there in the caller's name, so the caller must have the right to.
+    The cluster writes there on the caller's behalf, so the caller needs write permission.
     """
     settings = entry_pb2.GroupSettings()
     settings.CopyFrom(given)

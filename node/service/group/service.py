@@ -1,4 +1,4 @@
-"""GroupService: offsets without a membership, settings, and what groups look like."""
+"""GroupService: offsets outside a membership, group settings and group descriptions."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ pb = service_pb2
 
 
 class GroupService:
-    """The leader does changes; every node answers the rest from its own state."""
+    """The leader makes changes; any node serves reads from its own state."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
@@ -63,8 +63,9 @@ class GroupService:
     async def seek(self, raw: bytes, call: Call) -> bytes:
         """Set offsets, also while members have the partitions.
 
-        A member that keeps its offsets in a database has to tell a seek from a commit that lags. So the seek
-        leaves a mark in the commit metadata: a stamp above all earlier grants and not above any later one.
+        A member that keeps its offsets in a database has to distinguish a seek from a lagging commit. So the
+        seek leaves a mark in the commit metadata: a stamp above all earlier assignment generations and not
+        above any later one.
         """
         request = parse(pb.SeekGroupRequest, raw)
         self._check_offsets(request.group, request.offsets, call)
@@ -111,7 +112,7 @@ class GroupService:
 
         async def operation(left_s: float) -> entry_pb2.Operation:
             group = self._named(request.group)
-            require_queue_topics(call.caller, self._machine, group)  # its delayed jobs go with it
+            require_queue_topics(call.caller, self._machine, group)  # its delayed jobs are deleted too
             deletion = entry_pb2.DeleteGroup(group_id=group.group_id)
             return entry_pb2.Operation(delete_group=deletion)
 
@@ -142,7 +143,7 @@ class GroupService:
                 response.given_up.add(topic=name, dead=ownership.dead, expired=ownership.expired)
         for member in group.members.values():
             described = member.to_state()
-            for name in ("uuid", "metadata", "assignment"):  # who knows the uuid can speak as this member
+            for name in ("uuid", "metadata", "assignment"):  # the uuid would allow impersonating this member
                 described.ClearField(name)
             response.members.append(described)
         budget, most = YieldBudget(), group.settings.max_attempts or MAX_ATTEMPTS
@@ -165,7 +166,7 @@ class GroupService:
 
     @handles(Method.LIST_GROUPS)
     async def list(self, raw: bytes, call: Call) -> bytes:
-        """Name all groups, with members and lag."""
+        """List all groups, with members and lag."""
         request = parse(pb.ListGroupsRequest, raw)
         await self._fresh(request, call)
         response = pb.ListGroupsResponse(token=token_at(self._machine, self._machine.applied_index))
@@ -229,7 +230,7 @@ class GroupService:
         return group
 
     async def _appended_ms(self, topic: Topic, described: service_pb2.GroupPartition) -> int:
-        """Return when the record was appended that comes next; 0: there is none, or it is damaged."""
+        """Return the append time of the next record; 0 if there is none or it is corrupt."""
         offset = max(described.offset, described.start)
         if offset >= described.end or self._machine.topics.with_id(topic.topic_id) is None:
             return 0
@@ -358,7 +359,7 @@ def _describe_offset(described: service_pb2.GroupPartition, ownership: Ownership
 
 
 def _hide_topics(group: service_pb2.DescribeGroupResponse, caller: Caller) -> None:
-    """Leave out the topics that the caller has no role for: a right to a group is none to its topics."""
+    """Omit topics that the caller has no role for: access to a group gives no access to its topics."""
     caller = caller.calling(Method.LIST_TOPICS)
     tables: tuple[Any, ...] = (group.partitions, group.given_up, group.events)
     sees = cache(partial(sees_topic, caller))

@@ -29,7 +29,7 @@ from quorumlog.proto.delays import topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
-_HEARTBEATS: Final = 3  # within a lease; without an answer for half of it, a member tries another way
+_HEARTBEATS: Final = 3  # per lease; after half a lease without a response, a member tries another route
 _LEAVE_OFFSETS: Final = 1_024  # in one entry: applying more would delay other clients
 _ANSWERS_MAX: Final = 100  # that wait to be written
 
@@ -39,23 +39,23 @@ _ALIVE: Final = pb.GroupMessage(alive=pb.MemberAlive())
 
 
 class Holdings(Protocol):
-    """A member's partitions or jobs. A member's session has one, and tells it what the member says."""
+    """A member's partitions or jobs. Its session passes the member's requests to this object."""
 
     async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:
-        """Do what the member asks for, and return the answer, if there is one now."""
+        """Handle a request of the member, and return the response if it is ready."""
 
     def news(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
-        """Return what the member does not know yet."""
+        """Return the updates that the member has not been sent yet."""
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
         """Return what to propose together with the end of the membership."""
 
     def end(self) -> None:
-        """The stream is over."""
+        """Handle the end of the stream."""
 
 
 class MemberSession:
-    """See the module."""
+    """Joins a member to its group, reads its requests, and writes responses and updates."""
 
     def __init__(self, raft_group: RaftGroup, keeper: GroupKeeper, call: StreamCall) -> None:
         self._raft_group = raft_group
@@ -69,12 +69,12 @@ class MemberSession:
         self._holdings: Holdings
         self._join_request = pb.MemberJoin()
         self._heartbeats = 0  # that have fired `awake`: they change nothing that the member must hear
-        self._written = Signal()  # there is room for more answers
+        self._written = Signal()  # there is buffer space for more responses
         self._why: Exception | None = None  # it has to end
         self._has_left = False
 
     async def run(self) -> None:
-        """Serve the member until it leaves, hangs up, or is none any more."""
+        """Serve the member until it leaves, disconnects or is removed."""
         raw = await self._call.read()
         message = parse(pb.MemberMessage, raw or b"")
         if not message.HasField("join"):
@@ -132,7 +132,7 @@ class MemberSession:
             self._keeper.heard(member)
 
     def _held(self, join: service_pb2.MemberJoin) -> Holdings:
-        """Return what the member has, as the kind of its group wants it."""
+        """Return the member's holdings, in the form that its kind of group needs."""
         group = self._group()
         if group.kind == entry_pb2.GROUP_QUEUE:
             queues, wake = self._keeper.queues, self.awake.fire
@@ -142,7 +142,7 @@ class MemberSession:
         )
 
     async def _subscribe(self) -> None:
-        """Have the group know the member and its topics."""
+        """Register the member and its topics with the group."""
         join, group, caller = self._join_request, self._group(), self._call.caller
         topics, globs = trusted_subscription(
             caller, self._machine, group, join, self._keeper.readers.matching
@@ -161,7 +161,7 @@ class MemberSession:
         )
         known = group.with_uuid(join.uuid)
         if known is not None and known == Member.joining(known.member_id, request, known.joined_ms):
-            self._member_id = known.member_id  # it is back, and nothing has changed: no entry
+            self._member_id = known.member_id  # it rejoined unchanged, so no entry is needed
         else:
             if known is None and request.identity:
                 members = (
@@ -210,7 +210,7 @@ class MemberSession:
                 self._keeper.works(self._group_id, member, message.alive.busy_ms)
                 self._answers.append(_ALIVE)
                 self._heartbeats += 1
-            elif kind == "join":  # it reads other topics from now on; everything else stays
+            elif kind == "join":  # only the subscription changes
                 topics = pb.MemberJoin(topics=message.join.topics, globs=message.join.globs)
                 self._join_request.ClearField("topics")
                 self._join_request.ClearField("globs")
@@ -227,7 +227,7 @@ class MemberSession:
                 await self._written.wait(self._written.count)
 
     async def _leave(self, leave: service_pb2.MemberLeave) -> None:
-        """Commit, and then end the membership: what was done is not done again."""
+        """Commit, then end the membership, so that processed records are not redelivered."""
         self._has_left = True
         while len(leave.offsets) > _LEAVE_OFFSETS:
             part = pb.MemberLeave(offsets=leave.offsets[-_LEAVE_OFFSETS:], keep=leave.keep)
@@ -244,7 +244,7 @@ class MemberSession:
         while operations:
             try:
                 committed = await run_together(self._raft_group, operations, PROPOSAL_S, self._call.owner)
-            except Refusal:  # one of the partitions is another's by now: leave without a commit
+            except Refusal:  # one of the partitions was reassigned: leave without a commit
                 operations = operations[1:]
             else:
                 token = token_at(self._machine, committed.index)
@@ -271,7 +271,7 @@ class MemberSession:
             if not self._raft_group.consensus.is_leader:
                 raise not_leader(self._raft_group.consensus)
             if reader.done() and self._member() is not None:
-                return  # the member has hung up
+                return  # the member has disconnected
             if changes != told:
                 for message in self._news():
                     await self._call.write(message.SerializeToString())
@@ -279,7 +279,7 @@ class MemberSession:
             await self.awake.wait(seen)
 
     def _news(self) -> Iterable[service_pb2.GroupMessage]:
-        """Return what the member does not know yet. Raises Refusal if it is none any more."""
+        """Return the updates not yet sent to the member. Raises Refusal if it was removed."""
         group = self._group()
         if self._member_id not in group.members:
             raise Refusal.of(unknown_member(group, self._member_id))
@@ -287,7 +287,7 @@ class MemberSession:
 
 
 class GroupStreams:
-    """All sessions. A stream ends with the leadership: the member opens another, and keeps what it has."""
+    """All sessions. A stream ends with the leadership; the member reconnects and keeps its holdings."""
 
     def __init__(self, raft_group: RaftGroup, keeper: GroupKeeper, router: WriteRouter) -> None:
         self._raft_group = raft_group

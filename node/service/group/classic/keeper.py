@@ -33,7 +33,7 @@ _RETRY_S: Final = 0.5
 
 
 class ClassicKeeper:
-    """See the module. It runs without the Kafka listener too, so that members expire."""
+    """Coordinates classic groups. It runs even without the Kafka listener, so that members expire."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
@@ -42,7 +42,7 @@ class ClassicKeeper:
         self._rebalancers: dict[str, Rebalancer] = {}  # by group name; idle ones are dropped
         self._writers: dict[str, asyncio.Task[None]] = {}
         self._usage: dict[str, tuple[int, int]] = {}  # members and bytes of each, as of its last change
-        self._checked: dict[str, object] = {}  # the state of each at its last look for replaced topics
+        self._checked: dict[str, object] = {}  # each one's state at the last check for replaced topics
         self._awake = Signal()
         raft_group.consensus.on_taken_over.append(self._awake.fire)
 
@@ -73,7 +73,7 @@ class ClassicKeeper:
         return found is not None and found.state in (State.PREPARING, State.COMPLETING)
 
     def check_room(self, name: str, members: int, size: int) -> None:
-        """Raise GroupError unless a group may get so many members and bytes more."""
+        """Raise GroupError unless a group may grow by this many members and bytes."""
         all_members, all_bytes = map(sum, zip((members, size), *self._usage.values(), strict=True))
         own_bytes = self._usage.get(name, (0, 0))[1] + size
         for table, used, limit, what in (
@@ -112,7 +112,7 @@ class ClassicKeeper:
                 raise GroupError("coordinator_not_available")
 
     async def lead(self) -> None:
-        while not self._raft_group.consensus.is_leader:  # then the state has all that earlier leaders did
+        while not self._raft_group.consensus.is_leader:  # then all earlier leaders' entries are applied
             await self._awake.wait(self._awake.count)
         clock = self._clock = LeaseClock(asyncio.get_running_loop().time)
         for group in self._machine.groups.active():

@@ -48,7 +48,7 @@ class Joined(NamedTuple):
     protocol: str
     leader: str
     members: list[tuple[str, str, bytes]]
-    keeps_assignment: bool = False  # a static member has come back: nothing is to be assigned
+    keeps_assignment: bool = False  # a static member has rejoined: nothing needs assigning
 
 
 OnJoin: TypeAlias = Callable[[Joined | GroupError], None]
@@ -68,7 +68,7 @@ class Participant:
     rebalance_ms: int
     protocols: dict[str, bytes]  # name -> metadata, the preferred one first
     assignment: bytes = b""
-    topics: frozenset[str] = frozenset()  # that it subscribes to, and has the right to
+    topics: frozenset[str] = frozenset()  # subscribed and authorized
     expires_s: float = math.inf
     on_join: OnJoin | None = None
     on_sync: OnSync | None = None
@@ -88,7 +88,7 @@ class Participant:
 
 @dataclass(slots=True)
 class Rebalancer:
-    """See the module.
+    """The state machine of one classic group. Its invariants are:
 
     - A member gets an assignment only after `saved` was called for it.
     - A member whose request waits does not expire.
@@ -130,11 +130,11 @@ class Rebalancer:
 
     @property
     def is_idle(self) -> bool:
-        """True if the replicated group says all that there is to know."""
+        """True if the replicated group holds all of this rebalancer's state."""
         return not self.members and not self._offered
 
     def has_instance(self, instance_id: str) -> bool:
-        """Say whether a static member has this instance id."""
+        """Return whether a static member has this instance id."""
         return self._instance(instance_id) is not None
 
     # Requests. They raise GroupError.
@@ -147,7 +147,7 @@ class Rebalancer:
         self._offered[member.kafka_id] = self._by(now_s + member.session_ms / 1000)
 
     def join(self, member: Participant, protocol_type: str, now_s: float, *, is_new: bool) -> None:
-        """Take a JoinGroup; its outcome goes to `member.on_join`. `is_new`: the request had no member id."""
+        """Handle a JoinGroup; its outcome goes to `member.on_join`. `is_new`: it had no member id."""
         if is_new:
             before = self._instance(member.instance_id)
         elif member.kafka_id in self._offered and not member.instance_id:
@@ -179,7 +179,7 @@ class Rebalancer:
     def sync(
         self, member: Participant, assignments: Mapping[str, bytes], on_sync: OnSync, now_s: float
     ) -> None:
-        """Take a SyncGroup of a member that `current` has returned."""
+        """Handle a SyncGroup of a member that `current` has returned."""
         if self.state is State.PREPARING:
             raise GroupError("rebalance_in_progress")
         self._heard(member, now_s)
@@ -195,13 +195,13 @@ class Rebalancer:
             self._change()
 
     def heartbeat(self, member: Participant, now_s: float) -> None:
-        """Take a Heartbeat of a member that `current` has returned."""
+        """Handle a Heartbeat of a member that `current` has returned."""
         self._heard(member, now_s)
         if self.state is State.PREPARING:
             raise GroupError("rebalance_in_progress")
 
     def check_commit(self, member: Participant, now_s: float) -> None:
-        """Take an OffsetCommit of a member that `current` has returned."""
+        """Handle an OffsetCommit of a member that `current` has returned."""
         if self.state is State.COMPLETING:
             raise GroupError("rebalance_in_progress")
         self._heard(member, now_s)
@@ -351,7 +351,7 @@ class Rebalancer:
         )
 
     def _keeps_subscription(self, before: Participant, member: Participant) -> bool:
-        """May a restarted static member keep its assignment? Its metadata may differ in other ways."""
+        """Return whether a restarted static member may keep its assignment. Other metadata may differ."""
         if self.protocol not in member.protocols:
             return False
         old, new = before.protocols[self.protocol], member.protocols[self.protocol]

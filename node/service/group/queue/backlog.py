@@ -1,4 +1,4 @@
-"""Backlog: which partitions of a queue have records that are ready, and whose turn it is."""
+"""Backlog: tracks which partitions of a queue have ready records, and which is served next."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class Backlog:
         self._ready: dict[
             int, dict[int, int]
         ] = {}  # topic id -> partition, in turn -> ready records, above 0
-        self._served: dict[int, float] = {}  # topic id -> records given out, divided by its weight
+        self._served: dict[int, float] = {}  # topic id -> records dispatched, divided by its weight
         self._turns: dict[
             frozenset[int], list[tuple[float, int]]
         ] = {}  # of this round: heaps by subscription

@@ -1,6 +1,6 @@
 """DeadLetters: moves records of a queue that have failed too often to a topic of their own.
 
-The copy and the end of the record in its queue are one command: it is there exactly once, or not at all.
+One command writes the copy and settles the original, so the record is moved exactly once or not at all.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.dead_letters import UNREAD_HEADER, dead_letter_headers
 from quorumlog.storage.errors import Damaged, NotAuthentic
 
-_UNLIMITED: Final = 1 << 31  # the record was taken once: limits for producers do not count here
+_UNLIMITED: Final = 1 << 31  # the record was already accepted, so producer limits do not apply
 
 
 class DeadLetters:
-    """See the module."""
+    """Copies failed jobs to the dead-letter topic."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
@@ -43,11 +43,11 @@ class DeadLetters:
     async def bury(
         self, group: Group, where: Where, offset: int, attempts: int, reason: str, why: entry_pb2.GivenUp
     ) -> None:
-        """Copy a record and end it. Raises Refusal: it was done by someone meanwhile, say; raft.errors."""
+        """Copy a record and settle it. Raises Refusal (for example if already settled), raft.errors."""
         source = self._machine.topics.with_id(where.place[0])
         target = self._machine.topics.with_id(group.settings.dead_letters)
         if source is None or target is None:
-            return  # deleted just now: the next look decides otherwise
+            return  # just deleted: the next check decides again
         place = Place(source, where.place[1])
         headers = dead_letter_headers(
             group=group.name,

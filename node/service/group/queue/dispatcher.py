@@ -1,11 +1,11 @@
-"""Dispatcher: gives the records of one queue to its members.
+"""Dispatcher: assigns the records of one queue to its members.
 
     want(), held(), give_back(), extend()   <- members     hand_out() -> jobs for members
     appended(), settled(), changed()        <- the log     overdue()  -> records to be settled as failed
 
-What is in hand is known here alone, so it costs no entry. A new leader asks the members: until all have said
-what they have, at most HELLO_S, it gives out nothing. So a record comes twice only if its member was gone, or
-came back later than that.
+In-flight jobs are tracked in the leader's memory and are not replicated. A new leader dispatches nothing
+until all members have reported their jobs, or for at most HELLO_S. So a record is redelivered only if its
+member failed or reconnected later than that.
 
 The cost follows the work: only active partitions are examined. A partition is active while it has records in
 flight, waiting for a retry or delayed, and from an append or a settle until the next hand_out().
@@ -31,12 +31,12 @@ from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS
 
 HELLO_S: Final = 3.0
 WANT_MAX: Final = 1_000
-_SETTLE_S: Final = 5.0  # what the leader settles by itself, and did not come, is settled again
+_SETTLE_S: Final = 5.0  # the leader retries its own settle if it is not applied by then
 DEAD_MAX: Final = 100  # in WINDOW_S
 WINDOW_S: Final = 60.0
 PAUSE_MS: Final = 300_000
 REASON: Final = f"more than {DEAD_MAX} jobs a minute became dead letters"
-_ASK_S: Final = 5.0  # what was proposed, and did not come, is proposed again
+_ASK_S: Final = 5.0  # a proposal is repeated if it is not applied by then
 
 
 class Breaker:
@@ -51,11 +51,11 @@ class Breaker:
         self._asked_s = float("-inf")
 
     def is_trying(self, settings: entry_pb2.GroupSettings) -> bool:
-        """Say whether a pause of ours has not been lifted yet. Only one job is given out then."""
+        """Return whether the breaker's own pause is still set. Only one job is dispatched then."""
         return settings.pause_reason == REASON
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Follow what becomes of jobs."""
+        """Track the outcomes of jobs."""
         if settle.given_up == entry_pb2.DEAD:
             self._dead.append(now_s)
             while self._dead[0] < now_s - WINDOW_S:
@@ -78,7 +78,7 @@ class Breaker:
         self._dead.clear()
         changed = entry_pb2.GroupSettings()
         changed.CopyFrom(settings)
-        # Another number than the last one: so it is known for a new pause.
+        # The number differs from the last one, which identifies a new pause.
         pause_ms = PAUSE_MS + (settings.paused_for_ms == PAUSE_MS)
         changed.paused_for_ms, changed.pause_reason = (pause_ms, REASON) if should else (0, "")
         return changed
@@ -94,7 +94,7 @@ class Job(NamedTuple):
 
 
 class Dispatcher:
-    """See the module. Times are those of a LeaseClock."""
+    """Tracks a queue's in-flight jobs and dispatches ready ones. Times come from a LeaseClock."""
 
     def __init__(self, group: Group, topics: Topics, readers: Readers, now_s: float) -> None:
         self.group = group
@@ -105,9 +105,9 @@ class Dispatcher:
         self._backlog = Backlog()
         self._seen: dict[int, bytes] = {}  # topic id -> its offsets and grants at the last changed()
         self.topic_ids = frozenset[int]()  # the topics for which appended() must be called
-        self._loads = Counter[int]()  # records in hand, by member
-        self._wants: dict[int, int] = {}  # connected member's id -> how many records it can have in hand
-        self._silent = set(group.members)  # members that have not said what they have
+        self._loads = Counter[int]()  # records in flight, by member
+        self._wants: dict[int, int] = {}  # connected member's id -> its limit of records in flight
+        self._silent = set(group.members)  # members that have not reported their jobs
         self._begins_s = now_s + HELLO_S
         self._read: dict[int, frozenset[int]] = {}  # member id -> ids of its topics
         self._budget = _Budget(now_s)
@@ -119,15 +119,15 @@ class Dispatcher:
     # Members.
 
     def want(self, member_id: int, records: int) -> None:
-        """Note how many records a member can have in hand, all together."""
+        """Set a member's total limit of records in flight."""
         self._wants[member_id] = min(records, WANT_MAX)
 
     def disconnected(self, member_id: int) -> None:
-        """Give a member nothing until it says again what it wants."""
+        """Dispatch nothing to a member until it reports its limit again."""
         self._wants.pop(member_id, None)
 
     def held(self, member_id: int, jobs: Iterable[Job], now_s: float) -> Iterator[Job]:
-        """Note what a member has brought from its last stream. Yield what is another's by now."""
+        """Record the jobs that a member kept from its last stream. Yield those that were reassigned."""
         self._silent.discard(member_id)
         brought: dict[Place, set[int]] = {}
         for job in jobs:
@@ -141,12 +141,12 @@ class Dispatcher:
             brought.setdefault(job.place, set()).update(offsets)
             for lost in partition.held(member_id, job.records, self._end(job.place), self._until_s(now_s)):
                 yield job._replace(records=lost)
-        for place, partition in self._active.items():  # these were on their way when its stream broke
+        for place, partition in self._active.items():  # these were in transit when its stream broke
             known = [offset for offset, held in partition.in_hand.items() if held.member_id == member_id]
             partition.give_back(member_id, set(known) - brought.get(place, set()))
 
     def release(self, member_id: int) -> None:
-        """Take back all that a member has: it leaves in order, and nothing of it has failed."""
+        """Take back all jobs of a member that leaves gracefully. None of them counts as failed."""
         self._wants.pop(member_id, None)
         for partition in self._active.values():
             held = [offset for offset, each in partition.in_hand.items() if each.member_id == member_id]
@@ -173,7 +173,7 @@ class Dispatcher:
     # The log.
 
     def changed(self, now_s: float) -> Iterable[Job]:
-        """Follow the group's members, settings and seeks. Return what members have lost by a seek."""
+        """Apply changes to the group's members, settings and seeks. Return what members lost by a seek."""
         group, lost = self.group, list[Job]()
         self._silent &= group.members.keys()
         self._wants = {member: count for member, count in self._wants.items() if member in group.members}
@@ -198,7 +198,7 @@ class Dispatcher:
             self._active[place] = self._partitions[place]
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Follow what is done, and what has failed."""
+        """Apply acknowledgements and failures."""
         place = settle.topic_id, settle.partition
         partition = self._partitions.get(place)
         if partition is not None and partition.granted_at == settle.granted_at:
@@ -207,7 +207,7 @@ class Dispatcher:
             self.breaker.settled(settle, now_s)
 
     def _follow_topic(self, topic_id: int, ownership: Ownership, now_s: float) -> Iterator[Job]:
-        """Follow new partitions, seeks and retention. Yield what members have lost by a seek."""
+        """Apply new partitions, seeks and retention. Yield what members have lost by a seek."""
         for number in range(len(ownership)):
             place, offset = (topic_id, number), ownership.offset(number)
             known = self._partitions.get(place)
@@ -247,10 +247,10 @@ class Dispatcher:
                 if stored <= each.next_offset:  # the column has the offset plus one
                     self.appended((topic.topic_id, number))
 
-    # What comes of it.
+    # Dispatching.
 
     def hand_out(self, now_s: float) -> Iterator[Job]:
-        """Yield what members get now."""
+        """Yield the jobs to send to members now."""
         self._count_ready(now_s)
         if self.is_asking(now_s) or now_s < self._paused_until_s:
             return
@@ -289,11 +289,11 @@ class Dispatcher:
         return Job(0, place, partition.granted_at, records)
 
     def is_asking(self, now_s: float) -> bool:
-        """Does it still wait for members to say what they have?"""
+        """Return whether members have yet to report their in-flight jobs."""
         return bool(self._silent) and now_s < self._begins_s
 
     def next_s(self, now_s: float) -> float:
-        """Return when there may be something to hand out though nothing happens."""
+        """Return when jobs may become ready without any further event."""
         begins_s = self._begins_s if self.is_asking(now_s) else 0.0
         blocked_s = max(begins_s, self._paused_until_s, self._budget.next_s)
         if blocked_s > now_s:
@@ -302,7 +302,7 @@ class Dispatcher:
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing happens until a member or the log says something."""
+        """Return whether nothing can happen before the next event from a member or the log."""
         if self._active or (self._wants and self._backlog.total):
             return False
         settings = self.group.settings
@@ -313,18 +313,18 @@ class Dispatcher:
             partition.make_up(since_ms, now_s)
 
     def is_pause_over(self, now_s: float) -> bool:
-        """Has a pause ended that the settings still name? The breaker lifts its own."""
+        """Return whether the settings still name an expired pause. The breaker lifts its own."""
         settings = self.group.settings
         is_over = settings.paused_for_ms != 0 and self._paused_until_s <= now_s
         return is_over and not self.breaker.is_trying(settings)
 
     @property
     def partitions(self) -> dict[Place, QueuePartition]:
-        """For those who inspect the queue."""
+        """Return the partitions, for inspection."""
         return self._partitions
 
     def is_source(self, place: Place) -> bool:
-        """Do members get jobs from there? Not from the lanes of delayed ones."""
+        """Return whether members get jobs from there. They get none from the lanes of delayed jobs."""
         topic = self._topics.with_id(place[0])
         return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
 
@@ -337,7 +337,7 @@ class Dispatcher:
         return topic.partitions[place[1]].next_offset if topic is not None else 0
 
     def _next(self, member_id: int, most: int, now_s: float) -> Job | None:
-        """Return records for a member, of the topic that had less than its share."""
+        """Return records for a member, from the topic that has had less than its share."""
         with closing(self._backlog.in_turn(self._read.get(member_id, frozenset()))) as places:
             for place in places:
                 partition = self._active[place] = self._partitions[place]
@@ -366,7 +366,7 @@ class Dispatcher:
                 del self._active[place]
 
     def _follow_pause(self, now_s: float) -> None:
-        """Count a pause from when this leader learns of it: no wrong clock can make it last."""
+        """Time a pause from when this leader learns of it, so that a wrong clock cannot prolong it."""
         settings = self.group.settings
         pause = settings.paused_for_ms, settings.pause_reason
         if pause != self._pause:
@@ -379,7 +379,7 @@ class Dispatcher:
 
 
 class _Budget:
-    """How many records may be given out: by what is in hand, and by a rate."""
+    """Limits dispatching by the number of records in flight, and by a rate."""
 
     def __init__(self, now_s: float) -> None:
         self.next_s = 0.0  # when there is a budget again
@@ -387,7 +387,7 @@ class _Budget:
         self._at_s = now_s
 
     def most(self, settings: entry_pb2.GroupSettings, in_hand: int, now_s: float) -> int:
-        """Return how many records may be given out now."""
+        """Return how many records may be dispatched now."""
         most = settings.max_in_flight - in_hand if settings.max_in_flight else 2**63
         if settings.max_per_second:
             self._spent = max(0.0, self._spent - (now_s - self._at_s) * settings.max_per_second)
@@ -399,7 +399,7 @@ class _Budget:
         return most
 
     def spend(self, records: int) -> None:
-        """Note that so many were given out."""
+        """Count dispatched records."""
         self._spent += records
 
 

@@ -21,7 +21,7 @@ _BATCHES_KEPT: Final = 32  # workers take a large batch in many small ranges: it
 
 
 class Gaps:
-    """See the module."""
+    """Reads batches to find the offsets that have no record."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._reader = raft_group.reader
@@ -29,7 +29,7 @@ class Gaps:
         self._deltas: dict[tuple[int, ...], Sequence[int]] = {}  # by place, base offset and checksum
 
     def are_possible(self, place: Place, first: int, end: int) -> bool:
-        """Say whether find() is needed for these offsets. It reads nothing."""
+        """Return whether find() is needed for these offsets, without reading anything."""
         hidden = self._machine.redactions.hidden(*place.key)
         return (
             bisect_left(hidden, first) < bisect_left(hidden, end)

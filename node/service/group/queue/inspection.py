@@ -1,4 +1,4 @@
-"""QueueInspection: what members have in hand and what waits, which only the leader knows."""
+"""QueueInspection: reports in-flight and waiting jobs, which only the leader knows."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class QueueTotals(NamedTuple):
 
 
 class QueueInspection:
-    """See the module. `failures`: how many attempts this node saw fail while it led, by group id."""
+    """Describes queues. `failures` counts by group id the failed attempts seen while this node led."""
 
     def __init__(self, raft_group: RaftGroup, keeper: QueueKeeper, router: WriteRouter) -> None:
         self._machine = raft_group.machine

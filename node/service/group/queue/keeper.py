@@ -1,4 +1,4 @@
-"""QueueKeeper: runs a dispatcher for each queue while this node leads, and settles what no member does."""
+"""QueueKeeper: runs a dispatcher for each queue while this node leads."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ from quorumlog.storage.errors import KeyMissing, NotHere, StorageError
 logger = logging.getLogger(__name__)
 
 BACK_OFF_MS: Final = 1_000, 5_000, 30_000, 120_000, 600_000  # after the first failure, the second, ...
-_SPREAD: Final = 0.2  # of them: what failed together does not come back together
+_SPREAD: Final = 0.2  # jitter, so that jobs that failed together are not retried together
 MAX_DELAY_MS: Final = 2**32 - 1
 _CONFIRM_S: Final = 5.0
 _EXPIRE_S: Final = 2.0
-_RANGES_MAX: Final = 250  # handed out in one turn of the event loop: about 10 ms
+_RANGES_MAX: Final = 250  # dispatched in one turn of the event loop: about 10 ms
 _LOOK_US: Final = 30  # for one queue
-_LOOK_S: Final = 0.5  # the lease clock takes no longer steps than a second
+_LOOK_S: Final = 0.5  # the lease clock advances by at most a second per reading
 
 
 class QueueMember(Protocol):
@@ -53,17 +53,17 @@ class QueueMember(Protocol):
     member_id: int
 
     def introduce(self, dispatcher: Dispatcher, now_s: float) -> None:
-        """Tell a new leader's dispatcher what the member has, and how much it wants."""
+        """Report the member's in-flight jobs and its limit to a new leader's dispatcher."""
 
     def give(self, jobs: Iterable[Job]) -> None:
         """Send the member jobs."""
 
     def lose(self, jobs: Iterable[Job]) -> None:
-        """Tell the member that these are another's."""
+        """Tell the member that these jobs were reassigned."""
 
 
 class QueueKeeper:
-    """See the module."""
+    """Connects dispatchers to the log and to members, and settles the jobs that no member does."""
 
     def __init__(self, raft_group: RaftGroup, readers: Readers) -> None:
         self.settler = Settler(raft_group)
@@ -75,11 +75,11 @@ class QueueKeeper:
         self._members: dict[int, QueueMember] = {}  # by member id
         self._dispatchers: dict[int, Dispatcher] = {}  # by group id; empty unless this node leads
         self._by_topic: dict[int, dict[int, Dispatcher]] = {}  # by topic id and group id: see `topic_ids`
-        self._due: dict[int, float] = {}  # group id -> when it may have something to hand out
+        self._due: dict[int, float] = {}  # group id -> when it may have jobs to dispatch
         self.failures = Counter[int]()  # attempts that this leader saw fail, by group id
         self._clock: LeaseClock | None = None
         self._expires_s = 0.0  # when to look for records that are too old
-        self._overdue_s = 0.0  # when to look for records that no one has any more, or for too long
+        self._overdue_s = 0.0  # when to check for abandoned or timed-out records
         self._resumes_s = 0.0  # when to propose the end of a pause again
         self._checking: dict[asyncio.Task[None], int] = {}  # for gaps, and the id of the member that waits
         self._awake = Signal()
@@ -97,7 +97,7 @@ class QueueKeeper:
             self.wake(member.group_id)
 
     def detach(self, member: QueueMember) -> None:
-        """Give it none until it comes back. What it has stays its own for as long as it is a member."""
+        """Stop dispatching to a member until it reconnects. It keeps its jobs while it is a member."""
         if self._members.get(member.member_id) is member:
             del self._members[member.member_id]
             dispatcher = self._dispatchers.get(member.group_id)
@@ -105,7 +105,7 @@ class QueueKeeper:
                 dispatcher.disconnected(member.member_id)
 
     def is_attached(self, member: QueueMember) -> bool:
-        """Is this the newest stream of its member? What comes on an older one is late."""
+        """Return whether this is its member's newest stream. Messages on older ones are stale."""
         return self._members.get(member.member_id) is member
 
     def dispatcher(self, group_id: int) -> tuple[Dispatcher, float] | None:
@@ -114,12 +114,12 @@ class QueueKeeper:
         return None if dispatcher is None or self._clock is None else (dispatcher, self._clock())
 
     def wake(self, group_id: int) -> None:
-        """A queue may have something to hand out."""
+        """Note that a queue may have jobs to dispatch."""
         self._due[group_id] = 0.0
         self._awake.fire()
 
     async def hand_out_now(self, member: QueueMember) -> None:
-        """Return once a member was given all that is ready for it. Raises Refusal, raft.errors: not yet."""
+        """Return once a member has all its ready jobs. Raises Refusal, raft.errors if too early."""
         await self._raft_group.consensus.read_index(_CONFIRM_S)  # a deposed leader sees no new jobs
         found = self.dispatcher(member.group_id)
         if found is None or found[0].is_asking(found[1]):
@@ -131,7 +131,7 @@ class QueueKeeper:
     # The log.
 
     def applied(self, changed: Iterable[int]) -> None:
-        """Follow the log; `changed`: ids of the groups of which more than offsets has changed."""
+        """Handle applied entries. `changed`: ids of the groups in which more than offsets changed."""
         if self._clock is None:
             return
         now_s = self._clock()
@@ -164,7 +164,7 @@ class QueueKeeper:
             self._dispatchers.pop(group_id, None)
             self.failures.pop(group_id, None)
         elif dispatcher is not None:
-            self._expires_s = self._overdue_s = 0.0  # the settings may be others, or a member is gone
+            self._expires_s = self._overdue_s = 0.0  # settings changed, or a member left
             self._tell_lost(dispatcher.changed(now_s))
         elif group.kind == entry_pb2.GROUP_QUEUE:
             dispatcher = Dispatcher(group, self._machine.topics, self._readers, now_s)
@@ -181,7 +181,7 @@ class QueueKeeper:
     # Leading.
 
     async def run(self, clock: LeaseClock) -> None:
-        """Hand out jobs until it is cancelled: another node leads."""
+        """Dispatch jobs until cancelled at the end of the leadership."""
         self._clock = clock
         self._expires_s = self._overdue_s = self._resumes_s = 0.0  # by the new clock
         lanes = Lanes(self._raft_group, self.settler, self._do)
@@ -234,7 +234,7 @@ class QueueKeeper:
                     self._due[group_id] = 0.0
                 elif (next_s := dispatcher.next_s(now_s)) < float("inf"):
                     self._due.setdefault(group_id, next_s)
-            except Exception:  # no queue stops the others
+            except Exception:  # one queue's error must not stop the others
                 logger.exception("queue %s: failed to deliver jobs", dispatcher.group.name)
 
     def _settle_overdue(self, dispatcher: Dispatcher, now_s: float) -> None:
@@ -269,7 +269,7 @@ class QueueKeeper:
         for member_id, jobs in given.items():
             if member_id in self._members:
                 self._members[member_id].give(jobs)
-            else:  # it has hung up just now
+            else:  # it has just disconnected
                 dispatcher.release(member_id)
         return len(ranges) < _RANGES_MAX
 
@@ -295,7 +295,7 @@ class QueueKeeper:
         if gaps:
             try:
                 await self.settler.settle(Where(member.group_id, job.place, job.granted_at), gaps.runs)
-            finally:  # if that has failed, the next hand-out finds them again
+            finally:  # if that failed, the next dispatch finds them again
                 partition.give_back(job.member_id, filter(gaps.is_done, offsets))
 
     async def _configure(self, change: entry_pb2.ConfigureGroup) -> None:
@@ -317,7 +317,7 @@ class QueueKeeper:
     ) -> None:
         """Settle a record that a member has not done. Raises Refusal, raft.errors.
 
-        `delay_ms`: until the next attempt; None: it rises. `final`: there is none.
+        `delay_ms` is the time until the next attempt; None means backoff. `final`: do not retry.
         """
         group = self._machine.groups.find(where.group_id)
         if isinstance(group, Refused):
@@ -338,7 +338,7 @@ class QueueKeeper:
             await self.settler.settle(where, (), [(offset, failure)])
 
     async def _expire(self, dispatcher: Dispatcher, now_s: float) -> None:
-        """Settle what is too old; waits that have begun under another leader do not begin again."""
+        """Settle expired records. Waits that began under another leader do not restart."""
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
             dispatcher.make_up(self._raft_group.stopwatch.since_time_ms, now_s)
@@ -354,7 +354,7 @@ class QueueKeeper:
                 continue
             try:
                 end, _ = await self._raft_group.lookups.offset_at_time(TopicPlace(topic, place[1]), before_ms)
-            except (StorageError, Refusal):  # retried at the next look
+            except (StorageError, Refusal):  # retried at the next check
                 continue
             if dispatcher.partitions.get(place) is partition and (runs := partition.withdraw(end)):
                 where = Where(group.group_id, place, partition.granted_at)
@@ -363,14 +363,14 @@ class QueueKeeper:
     # Tasks.
 
     def _do(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Do something beside the rest."""
+        """Run work in a background task."""
         task = asyncio.get_running_loop().create_task(self._quietly(work))
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
         return task
 
     async def _quietly(self, work: Coroutine[Any, Any, None]) -> None:
-        """Do what the next look will do again if it fails."""
+        """Run work that the next check retries if it fails."""
         try:
             await work
         except (Refusal, RaftError, NotHere) as error:

@@ -1,6 +1,6 @@
-"""Lanes: moves delayed jobs on when their time comes: see proto/delays.py.
+"""Lanes: forwards delayed jobs when they are due. See proto/delays.py.
 
-The copy and the end of the job where it waited are one command, so it is in one place at any moment.
+One command writes the copy and settles the original, so a job is always in exactly one place.
 
 A wait is elapsed time, whatever the wall clocks do: see raft_group/stopwatch.py.
 """
@@ -35,7 +35,7 @@ pb = service_pb2
 
 
 class Lanes:
-    """See the module."""
+    """Moves due jobs out of the lanes in which they wait."""
 
     def __init__(
         self,
@@ -43,7 +43,7 @@ class Lanes:
         settler: Settler,
         do: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
-        """`do`: begin something that may fail."""
+        """`do` starts background work that may fail."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._settler = settler
@@ -51,7 +51,7 @@ class Lanes:
         self._moving: dict[Where, asyncio.Task[None]] = {}
 
     def move_on(self, dispatcher: Dispatcher) -> None:
-        """Begin to move the jobs of a queue whose time has come."""
+        """Start moving the jobs of a queue that are due."""
         topic = self._machine.topics.named(topic_of(dispatcher.group.group_id))
         if topic is None:
             return
@@ -63,7 +63,7 @@ class Lanes:
 
     def _look_at(self, dispatcher: Dispatcher, topic: Topic, lane: int) -> None:
         partition = dispatcher.partitions.get((topic.topic_id, lane))
-        if partition is None:  # the queue has no place there yet
+        if partition is None:  # the queue has no position there yet
             return
         where = Where(dispatcher.group.group_id, (topic.topic_id, lane), partition.granted_at)
         offset = dispatcher.group.topics[topic.topic_id].offset(lane) or 0
@@ -76,7 +76,7 @@ class Lanes:
             task.add_done_callback(lambda _: self._moving.pop(where))
 
     def _left_ms(self, where: Where, row: BatchRow) -> int | None:
-        """Return how long the job at the head has to wait after its stay; None: the stay is not over."""
+        """Return the head job's remaining delay after this lane; None if it is not due to leave yet."""
         waited_ms = self._raft_group.stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
         wait_ms = row.last_timestamp_ms - row.first_timestamp_ms
         if waited_ms < stay_ms(where.place[1], wait_ms):
@@ -128,7 +128,7 @@ class DelayService:
 
     @handles(Method.OPEN_DELAYS)
     async def open(self, raw: bytes, call: Call) -> bytes:
-        """Name the topic; make it, and the queue, if there is none."""
+        """Return the topic's name, creating the topic and the queue if necessary."""
         request = parse(pb.OpenDelaysRequest, raw)
         call.caller.require_group(request.group)
         return await self._router.submit(Method.OPEN_DELAYS, raw, call, partial(self._open, request, call))

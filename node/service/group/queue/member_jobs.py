@@ -1,4 +1,4 @@
-"""MemberJobs: the records of a queue that one member has in hand, and what it says of them."""
+"""MemberJobs: one queue member's in-flight jobs and acknowledgements."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 
 _RECORDS_MAX: Final = 100_000  # in one message
-_SETTLES_MAX: Final = 4  # that are under way; a client sends one after the other
+_SETTLES_MAX: Final = 4  # in flight; a client sends them one at a time
 _AT_ONCE: Final = 200  # failed records, each of which may become a dead letter
 # These concern one partition, whose jobs are no longer the member's. Its other outcomes count.
 _MOVED: Final = Reason.FENCED_MEMBER, Reason.UNKNOWN_TOPIC, Reason.PERMISSION_DENIED
@@ -34,7 +34,7 @@ pb = service_pb2
 
 
 class MemberJobs:
-    """See the module, Holdings and QueueMember."""
+    """Implements Holdings for a worker's session, and QueueMember for the keeper."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class MemberJobs:
         caller: Caller,
         wake: Callable[[], None],
     ) -> None:
-        """`wake`: there are news."""
+        """`wake` is called when there are updates to send."""
         self.group_id = group.group_id
         self.member_id = member_id
         self._machine = raft_group.machine
@@ -93,7 +93,7 @@ class MemberJobs:
             return None
         found = self._keeper.dispatcher(self.group_id)
         kind = message.WhichOneof("message")
-        if kind == "settle":  # the answer comes later: meanwhile the member may say more
+        if kind == "settle":  # the response follows later, and the member may send more meanwhile
             while len(self._settling) >= _SETTLES_MAX:
                 await asyncio.wait(self._settling, return_when=asyncio.FIRST_COMPLETED)
             task = asyncio.get_running_loop().create_task(self._settle(message.settle))
@@ -118,13 +118,13 @@ class MemberJobs:
         answers = [message for message in news if message.HasField("settled")]
         others = [message for message in news if not message.HasField("settled")]
         jobs = next((message.jobs for message in others if message.HasField("jobs")), None)
-        if jobs is not None:  # one message costs less than two, and the user goes on with the new jobs
+        if jobs is not None:  # one message costs less than two, and the user continues with the new jobs
             jobs.settled.extend(message.settled for message in answers)
             answers = []
         return [*others, *answers]
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
-        """See Holdings. Others get what the member has not settled."""
+        """Release the member's unsettled jobs to other members."""
         found = self._keeper.dispatcher(self.group_id)
         if found is not None:
             found[0].release(self.member_id)
@@ -132,7 +132,9 @@ class MemberJobs:
         return ()
 
     def end(self) -> None:
-        """See Holdings. What is being settled goes on: it may be committed, and nobody else does it."""
+        """Handle the end of the stream. Settles in flight continue: they may commit, and nothing else would
+        do them.
+        """
         self._keeper.detach(self)
 
     # Internal.
@@ -153,12 +155,12 @@ class MemberJobs:
                 answer.refused.append(position)
             elif isinstance(result, Exception) and (
                 isinstance(result, RaftError) or not answer.HasField("failure")
-            ):  # one that may pass comes first: then the member says all of it again
+            ):  # a transient error takes precedence: the member then resends everything
                 answer.failure.CopyFrom(failure_for(refused_for(result)))
         self._tell(pb.GroupMessage(settled=answer))
 
     async def _settle_in(self, jobs: service_pb2.SettledJobs) -> None:
-        """Settle what the member says of one partition. Raises Refusal, raft.errors."""
+        """Settle the member's outcomes for one partition. Raises Refusal, raft.errors."""
         where = Where(self.group_id, (jobs.topic_id, jobs.partition), jobs.granted_at)
         runs = list(runs_of(jobs.first, jobs.runs))
         self._check_offsets(jobs, [*runs, *((each.offset, each.offset + 1) for each in jobs.failed)])
@@ -185,9 +187,9 @@ class MemberJobs:
         await self._keeper.fail(where, records, why, delay_ms, final=failed.final)
 
     def _check_offsets(self, jobs: service_pb2.SettledJobs, runs: Iterable[Run]) -> None:
-        """Raise Refusal for records that do not exist, or are none of the member's business.
+        """Raise Refusal for records that do not exist, or that the member may not settle.
 
-        Others' records would be refused with them.
+        Otherwise other members' records would be refused together with them.
         """
         topic = self._machine.topics.with_id(jobs.topic_id)
         if topic is None:
@@ -203,7 +205,7 @@ class MemberJobs:
             )
 
     def _jobs(self, ranges: Iterable[service_pb2.JobRange]) -> list[Job]:
-        """Return what a message names, or as much of it as a member can have."""
+        """Return the jobs that a message names, up to the most that a member can hold."""
         jobs = [self._job(each) for each in ranges]
         return jobs if sum(job.records.count for job in jobs) <= _RECORDS_MAX else []
 
@@ -232,9 +234,9 @@ class MemberJobs:
 
 
 async def _done(work: Iterable[Coroutine[Any, Any, None]]) -> None:
-    """Do all of it, and raise what went wrong."""
+    """Run all of the work, then raise any error."""
     for result in await asyncio.gather(*work, return_exceptions=True):
         if isinstance(result, Refusal) and result.refused.reason is Reason.ALREADY_DONE:
-            continue  # by another member, or before the last answer was lost
+            continue  # by another member, or before the last response was lost
         if isinstance(result, BaseException):
             raise result

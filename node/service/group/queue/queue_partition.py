@@ -1,4 +1,4 @@
-"""QueuePartition: what the leader knows of one partition of a queue beside the log."""
+"""QueuePartition: the leader's unreplicated state for one partition of a queue."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.settled import Run, Settled, runs_of
 from quorumlog.proto import entry_pb2
 
-MAX_SETTLED: Final = 4_096  # runs and failed records: half of what the state takes
+MAX_SETTLED: Final = 4_096  # runs and failed records: half of the state's limit
 MAX_IN_HAND: Final = 2_048
 
 _NOTHING: Final = Settled()
@@ -29,7 +29,7 @@ class Range:
 
 
 class InHand(NamedTuple):
-    """Who has a record, and until when."""
+    """The holder of an in-flight record, and its deadline."""
 
     member_id: int  # 0: the leader itself, which settles it
     attempt: int
@@ -38,15 +38,15 @@ class InHand(NamedTuple):
 
 
 class QueuePartition:
-    """See the module. Times are those of a LeaseClock.
+    """Tracks the delivery state of each record. Times come from a LeaseClock.
 
     A record from the queue's offset on is in one of these states:
 
-        done     the log says so
-        in hand  of a member
-        waiting  it has failed, and its next attempt has a time
-        ready    that time has come, or a member has given it back
-        new      this leader has not looked at it: from `next_offset` on, but for those `_apart`
+        done       settled in the log
+        in flight  held by a member
+        waiting    failed, with its next attempt scheduled
+        ready      due for that attempt, or returned by a member
+        new        not yet seen by this leader: from `next_offset` on, except those in `_apart`
 
     When a member is lost, one of its records may have killed it; most were only prefetched. So a loss counts
     as a failed attempt only once it points to one record:
@@ -58,7 +58,7 @@ class QueuePartition:
     """
 
     def __init__(self, ownership: Ownership, partition: int, loads: Counter[int], now_s: float) -> None:
-        """`loads`: how many records each member has in hand, in all partitions."""
+        """`loads`: how many records each member has in flight, in all partitions."""
         self.granted_at = ownership.granted_at[partition]
         self.next_offset = ownership.offset(partition) or 0
         self.in_hand: dict[int, InHand] = {}  # changed by _hold() and _let_go() alone
@@ -66,7 +66,7 @@ class QueuePartition:
         self._ownership = ownership
         self._partition = partition
         self._ready: list[int] = []
-        self._waiting: list[tuple[float, int]] = []  # by time; those count that are in `_due`
+        self._waiting: list[tuple[float, int]] = []  # by time; only those in `_due` are valid
         self._due: dict[int, float] = {}
         self._apart: list[int] = []
         self._suspects: set[int] = set()
@@ -86,12 +86,12 @@ class QueuePartition:
 
     @property
     def first_new(self) -> int:
-        """The first offset that this leader has not given out."""
+        """The first offset that this leader has not dispatched."""
         return max(self.next_offset, self._offset)
 
     @property
     def is_full(self) -> bool:
-        """Is there too much that waits for others? Then nothing new is given out, only what was before."""
+        """Return whether too many records wait for earlier ones. If so, only redeliveries go out."""
         return len(self._settled) >= MAX_SETTLED
 
     @property
@@ -101,7 +101,7 @@ class QueuePartition:
 
     @property
     def waiting(self) -> dict[int, float]:
-        """The records that have failed and wait, and when their time comes."""
+        """The failed records that wait for a retry, and when each is due."""
         return {offset: at_s for offset, at_s in self._due.items() if self._is_open(offset)}
 
     def attempt(self, offset: int) -> int:
@@ -110,7 +110,7 @@ class QueuePartition:
         return 1 if failure is None else failure.attempts + 1
 
     def has(self, member_id: int, offset: int) -> bool:
-        """Does this member have the record?"""
+        """Return whether this member holds the record."""
         held = self.in_hand.get(offset)
         return held is not None and held.member_id == member_id
 
@@ -121,11 +121,11 @@ class QueuePartition:
 
     @property
     def has_isolated(self) -> bool:
-        """Are any records isolated?"""
+        """Return whether any record is isolated."""
         return bool(self._isolated)
 
     def ready(self, end: int, now_s: float) -> int:
-        """Return about how many records can be given out; `end`: of the partition."""
+        """Estimate how many records can be dispatched. `end` is the partition's end."""
         while self._waiting and self._waiting[0][0] <= now_s:
             at_s, offset = heapq.heappop(self._waiting)
             if self._due.get(offset) == at_s:
@@ -134,7 +134,7 @@ class QueuePartition:
         return len(self._ready) + (0 if self.is_full else max(0, end - self.first_new))
 
     def first_ready(self, end: int, most: int) -> list[int]:
-        """Return the first records that can be given out; `end`: of the partition. See ready()."""
+        """Return the first records that can be dispatched. `end` is the partition's end. See ready()."""
         found = {offset for offset in self._ready if self._is_open(offset)}
         offset = self._settled.done_until(self.first_new)
         while offset < end and len(found) < most:
@@ -143,10 +143,10 @@ class QueuePartition:
             offset = self._settled.done_until(offset + 1)
         return sorted(found)[:most]
 
-    # Coming and going.
+    # Dispatching and returning.
 
     def give(self, member_id: int, most: int, end: int, until_s: float, *, isolated: bool) -> Range | None:
-        """Give records to a member: at most so many, below `end`; None: there are none for it.
+        """Dispatch a limited number of records below `end` to a member; None if there are none for it.
 
         `isolated`: it may get an isolated one.
         """
@@ -167,9 +167,9 @@ class QueuePartition:
             self._hold(offset, held)
 
     def held(self, member_id: int, records: Range, end: int, until_s: float) -> Iterator[Range]:
-        """Note what a member has brought from its last stream. Yield what is another's, or done, by now.
+        """Record the jobs that a member kept from its last stream. Yield those now reassigned or done.
 
-        `end`: of the partition. A member may claim anything.
+        `end` is the partition's end. A member's claims are not trusted.
         """
         for offset in range(records.first, records.first + records.count):
             known = self.in_hand.get(offset)
@@ -231,7 +231,7 @@ class QueuePartition:
         self._clear(0, start)
 
     def withdraw(self, end: int) -> list[Run]:
-        """Give out nothing below this offset any more. Return the records there that no one has."""
+        """Stop dispatching below this offset. Return the records there that no member holds."""
         self.next_offset = max(self.next_offset, end)
         taken = Settled(self._settled.runs)
         for offset in self.in_hand:
@@ -244,7 +244,7 @@ class QueuePartition:
         return runs
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Follow the log."""
+        """Apply outcomes from the log."""
         for first, end in runs_of(settle.first, settle.runs):
             for offset in _among(first, end, self.in_hand):
                 self._let_go(offset)
@@ -260,7 +260,7 @@ class QueuePartition:
                     heapq.heappush(self._apart, each.offset)
 
     def make_up(self, since_ms: Callable[[int], int], now_s: float) -> None:
-        """Count the time in which earlier leaders had records wait; `since_ms`: see Stopwatch."""
+        """Credit the time that records waited under earlier leaders. For `since_ms`, see Stopwatch."""
         inherited, self._inherited = self._inherited, []
         for offset in inherited:
             failure = self._settled.failed.get(offset)
@@ -269,12 +269,12 @@ class QueuePartition:
                 self._wait(offset, min(self._due[offset], now_s + (failure.delay_ms - passed_ms) / 1000))
 
     def close(self) -> None:
-        """The partition is moved, or gone: no one has anything of it."""
+        """Release all records, because the partition's position was moved or it was deleted."""
         for offset in list(self.in_hand):
             self._let_go(offset)
 
     def _clear(self, first: int, end: int) -> None:
-        """Suspect these records no more."""
+        """Clear the suspect status of these records."""
         if self._suspects:
             self._suspects.difference_update(_among(first, end, self._suspects))
             self._isolated.difference_update(_among(first, end, self._isolated))
@@ -291,7 +291,7 @@ class QueuePartition:
             if not self._loads[held.member_id]:
                 del self._loads[held.member_id]
 
-    # What comes next.
+    # Choosing the next records.
 
     def _wait(self, offset: int, until_s: float) -> None:
         self._due[offset] = until_s
@@ -301,7 +301,7 @@ class QueuePartition:
         return offset >= self._offset and not self._settled.is_done(offset)
 
     def _take_ready(self, most: int, *, isolated: bool) -> Range | None:
-        """Take records that were given out before; `isolated`: it may be an isolated one."""
+        """Take records for redelivery. `isolated`: an isolated one is allowed."""
         found, passed = None, []
         while self._ready and found is None:
             first = heapq.heappop(self._ready)
@@ -320,7 +320,7 @@ class QueuePartition:
         return found
 
     def _goes_along(self, offset: int, first: int) -> bool:
-        """Can a record that is ready be given out in the range that begins with `first`?"""
+        """Return whether a ready record can join the range that begins with `first`."""
         is_free = offset not in self.in_hand and self._is_open(offset)
         is_alike = (offset in self._suspects) == (first in self._suspects)
         is_shared = self._isolated.isdisjoint((first, offset))

@@ -1,7 +1,7 @@
-"""Settler: replicates what has become of a queue's records, those of all members together.
+"""Settler: replicates the outcomes of jobs.
 
-One round of proposals is under way at a time, for all queues. What comes meanwhile goes along with the next.
-So an entry and its fsync serve more records the busier the queues are.
+One round of proposals is in flight at a time, for all queues. Outcomes that arrive meanwhile join the next
+round. So the busier the queues are, the more records share an entry and its fsync.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Where(NamedTuple):
     granted_at: int
 
     def settle_runs(self, runs: Iterable[Run]) -> entry_pb2.Settle:
-        """Return the operation that says that these records are done."""
+        """Return the operation that marks these records as done."""
         topic_id, partition = self.place
         settle = entry_pb2.Settle(
             group_id=self.group_id, topic_id=topic_id, partition=partition, granted_at=self.granted_at
@@ -41,14 +41,14 @@ class Where(NamedTuple):
 
 @dataclass(slots=True)
 class _Gathered:
-    """Outcomes that are proposed together, and who waits for them."""
+    """Outcomes that are proposed together, and their waiters."""
 
     settled: Settled = field(default_factory=Settled)
     proposed: asyncio.Future[None] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
 
 
 class Settler:
-    """See the module."""
+    """Batches the outcomes of all members into shared proposals."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
@@ -108,9 +108,9 @@ class Settler:
             gathered.proposed.set_result(None)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """Let no one wait for ever. The task may have been cancelled before it began."""
+        """Release all waiters. The task may have been cancelled before it started."""
         self._task = None
-        if not task.cancelled() and self._gathered:  # it came after the last look
+        if not task.cancelled() and self._gathered:  # it arrived after the last check
             self._begin()
             return
         left, self._gathered = self._gathered, {}
@@ -119,7 +119,7 @@ class Settler:
 
 
 def _fail(gathered: _Gathered, error: BaseException) -> None:
-    """Tell all who wait; no one may take a record for settled that is not."""
+    """Fail all waiters, so that none assumes that an unsettled record is settled."""
     known = error if isinstance(error, Exception) else OutcomeUnknown("this node is no longer the leader")
     gathered.proposed.set_exception(known)
     gathered.proposed.exception()  # it may be that no one waits any more
