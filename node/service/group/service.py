@@ -22,7 +22,6 @@ from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, 
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
 from quorumlog.node.service.rights import hiding_names, require_queue_topics, sees_topic
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.delays import PARTITIONS, READY, topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT
 from quorumlog.proto.reason import Reason
@@ -160,7 +159,6 @@ class GroupService:
                 if each.HasField("offset") or not group.is_classic:  # as Group.lag
                     each.waiting_since_ms = await self._appended_ms(topic, each)
                 await budget.spend(_DESCRIBE_US)
-        self._add_unassigned_lanes(response, group, request.topics)
         _hide_topics(response, call.caller)
         return response.SerializeToString()
 
@@ -240,18 +238,6 @@ class GroupService:
         except (Damaged, NotHere, ValueError):  # ValueError: retention is about to move the group
             return 0
         return await self._raft_group.lookups.append_time_ms(located, offset)
-
-    def _add_unassigned_lanes(
-        self, response: service_pb2.DescribeGroupResponse, group: Group, names: Sequence[str]
-    ) -> None:
-        """Describe the delayed jobs of a queue that has had no worker yet, and therefore has no topics."""
-        topic = self._machine.topics.named(topic_of(group.group_id))
-        if topic is None or group.topics or queue_id_of(topic) is None or (names and topic.name not in names):
-            return
-        for lane in range(READY + 1, PARTITIONS):
-            start, end = topic.partitions[lane].start_offset, topic.partitions[lane].next_offset
-            if start < end:
-                response.partitions.add(topic=topic.name, partition=lane, start=start, end=end)
 
     def _name_of(self, topic_id: int) -> str:
         topic = self._machine.topics.with_id(topic_id)
