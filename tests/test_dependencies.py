@@ -142,7 +142,7 @@ def test_a_failed_import_is_explained_if_an_extra_brings_the_module() -> None:
     assert missing_extra(ModuleNotFoundError("...", name="quorumlog.rich")) is None
     assert missing_extra(ImportError("...")) is None
     require("cli", "a test")
-    with pytest.raises(MissingExtra, match=r"^a test needs no_such_module, .*\[cli\]") as raised:
+    with pytest.raises(MissingExtra, match=r"^a test requires no_such_module .*\[cli\]") as raised:
         require("cli", "a test", "yaml", "no_such_module")
     assert missing_extra(raised.value) is raised.value
 

@@ -234,7 +234,7 @@ async def test_an_outcome_can_be_forgotten(log: AsyncEmbeddedLog, monkeypatch: p
         async with log.transaction(timeout_ms=QUICK_MS) as tx:
             tx.send("bills", b"perhaps")
     await forget_producers(log, monkeypatch)
-    with pytest.raises(OutcomeUnknown, match="forgotten"):
+    with pytest.raises(OutcomeUnknown, match="has expired"):
         await tx.outcome()
 
 

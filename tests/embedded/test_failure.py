@@ -106,7 +106,7 @@ async def test_nothing_is_done_any_more_by_an_engine_that_has_failed(path: Path,
         with pytest.raises(LogFailed):
             await log.producer().send("orders", b"lost or not")
         durable, done = consensus.log.durable_index, list[str]()
-        consensus._guard.run(lambda: done.append("a tick, a message, the end of another sync"))
+        consensus._fail_stop.run(lambda: done.append("a tick, a message, the end of another sync"))
         consensus._tick()
         assert (consensus.log.durable_index, done) == (durable, [])
         with pytest.raises(Stopping, match="has failed"):

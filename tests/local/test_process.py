@@ -19,7 +19,7 @@ def test_a_node_that_ends_by_itself_is_an_error_with_the_end_of_its_log(node: No
     node.config.write_text("nonsense = 1\n")
     node.start()
     assert node.wait(30) == 2
-    with pytest.raises(NodeEnded, match=r"(?s)exit code 2.*nonsense"):
+    with pytest.raises(NodeEnded, match=r"(?s)exited with code 2.*nonsense"):
         node.check()
 
 

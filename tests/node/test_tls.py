@@ -39,7 +39,7 @@ def test_a_key_of_another_certificate_is_refused(authority: TestAuthority) -> No
 
 @pytest.mark.parametrize(
     ("cluster", "node_id", "problem"),
-    [("test", "n2", "to node n1, not to node n2"), ("another", "n1", "of cluster 'test'")],
+    [("test", "n2", "to node n1, not to node n2"), ("another", "n1", "belongs to cluster 'test'")],
 )
 def test_a_certificate_of_another_node_or_cluster_is_refused(
     authority: TestAuthority, cluster: str, node_id: str, problem: str

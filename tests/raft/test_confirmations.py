@@ -53,8 +53,8 @@ class TestRecords:
     @pytest.mark.parametrize(
         ("identity", "why"),
         [
-            (said(4, durable_index=49), "it had entry 50, its log ends at 49"),
-            (said(4, term=3), "it was in term 4, it says 3"),
+            (said(4, durable_index=49), "it had entry 50, but its log ends at 49"),
+            (said(4, term=3), "it was in term 4, but reports term 3"),
             (said(2), "it was started 3 times, but reports 2"),
             (said(3, drawn=8), "it was started 3 times, but reports 3"),
         ],

@@ -184,7 +184,7 @@ class TestTransfer:
         with pytest.raises(TransferFailed, match="not connected"):
             self.ask(leader, down.name)
         self.ask(leader, follower.name)
-        with pytest.raises(TransferFailed, match="already"):
+        with pytest.raises(TransferFailed, match="in progress"):
             self.ask(leader, follower.name)
 
     def test_a_target_that_lags_fails_in_time_and_the_leader_goes_on(self, cluster: Cluster) -> None:

@@ -80,7 +80,7 @@ def look_at_retention(log: Log, expected: int = 1) -> None:
         engine=SimpleNamespace(is_leader_ready=True),
         alarms=None,
     )
-    leader: Any = SimpleNamespace(progress={}, is_majority=lambda *_: True)
+    leader: Any = SimpleNamespace(progress={}, has_majority=lambda *_: True)
     retention = Retention(context, leader, ClusterClock(context, leader))
     retention.tick(1.0)
     assert len(begun) == retention.may_start_at(5) == expected
