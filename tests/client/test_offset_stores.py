@@ -95,7 +95,7 @@ def test_a_later_fence_stops_the_owner_before(connect: Connect) -> None:
         old.save(database, record(0), record(1))
         database.commit()
         assert new.claim("billing", {PLACE: claim(6)}) == {PLACE: 2}
-        with pytest.raises(GroupFenced, match="one/0: another consumer of billing"):
+        with pytest.raises(GroupFenced, match="one/0 was reassigned to another consumer of billing"):
             old.save(database, record(2))
         database.rollback()
         new.save(database, record(2))

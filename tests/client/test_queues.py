@@ -235,7 +235,7 @@ async def test_delayed_jobs(log: AsyncEmbeddedLog) -> None:
     assert group.queue is not None
     assert (group.lag, group.queue.delayed, group.queue.expired) == (0, 1, 1)
     assert "_later" not in " ".join(topic.name for topic in await log.list_topics())
-    with pytest.raises(InvalidRequest, match="kept"):
+    with pytest.raises(InvalidRequest, match="is reserved"):
         await log.create_topic("_later.1")
 
 

@@ -71,9 +71,7 @@ async def test_nothing_goes_to_a_second_cluster(orders: LocalNode, bills: LocalN
 async def test_a_cluster_can_be_named(orders: LocalNode) -> None:
     async with AsyncClient(orders.address, cluster="orders") as client:
         assert await client.list_topics()
-    with pytest.raises(
-        errors.WrongCluster, match="expected 'bills', but this node belongs to 'orders'"
-    ) as failed:
+    with pytest.raises(errors.WrongCluster, match="'bills', but this node belongs to 'orders'") as failed:
         await AsyncClient(orders.address, cluster="bills").connect()
     assert failed.value.hint
     unconnected = AsyncClient(orders.address, config={"cluster": "bills"})

@@ -267,7 +267,7 @@ async def test_undelivered_records_are_reported(cluster: FakeCluster) -> None:
     async with asyncio.timeout(30 * UNIT_S):
         out, err = await process.communicate(b"a\nb\n")
     assert (process.returncode, out) == (1, b"")
-    assert b"surely not appended" in err
+    assert b"was not written, and is safe to retry" in err
     assert b"0 records acknowledged" in err
     assert b"2 not acknowledged" in err
 
@@ -280,7 +280,7 @@ async def test_after_a_failure_the_rest_of_the_input_is_not_sent(cluster: FakeCl
     cluster.leader = None
     process.stdin.write(b"lost\nsec")
     async with asyncio.timeout(30 * UNIT_S):
-        assert b"surely not appended" in await process.stderr.readline()
+        assert b"was not written, and is safe to retry" in await process.stderr.readline()
         cluster.leader = "n1"
         _, err = await process.communicate(b"ond\nhalf a li")
     assert process.returncode == 1
