@@ -149,7 +149,7 @@ def describe_queue(group: Group) -> None:
     totals = f"delayed: {queue.delayed}, dead letters: {queue.dead}, expired: {queue.expired}"
     note(f"open: {group.lag}, {totals}")
     if not rows:
-        note("no worker has subscribed to a topic yet, so jobs that are ready are not counted")
+        note("no worker has subscribed to a topic yet, so ready and delayed jobs are not counted")
     if not queue.dead_letters:
         note("no dead-letter topic: failed jobs are retried indefinitely")
     if queue.paused_for_ms != 0:
