@@ -139,10 +139,10 @@ async def _serve(config: Config) -> None:
     node.watch_loop()
     try_write(sys.stdout, f"{json.dumps(ready)}\n".encode())
     manager = ServiceManager(os.environ)
-    manager.tell("READY=1", f"STATUS=serving clients at {node.client_address}")
+    manager.notify("READY=1", f"STATUS=serving clients at {node.client_address}")
     living = asyncio.ensure_future(manager.keep_alive())
     await stopping
-    manager.tell("STOPPING=1", "STATUS=stopping")
+    manager.notify("STOPPING=1", "STATUS=stopping")
     await node.stop()
     living.cancel()
 

@@ -17,7 +17,7 @@ from quorumlog.node.config.node_config import Config, ConfigError
 from quorumlog.node.config.parse import Address
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.network import Network
-from quorumlog.node.node import Entrance, Node, Parts
+from quorumlog.node.node import ListenerProvider, Node, Parts
 from quorumlog.node.observe.host import Host
 from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.member_relay import MemberRelay
@@ -47,22 +47,24 @@ MakeConsensus = Callable[[Config, LogMachine, Log, NodeDirectory, Address], Cons
 
 
 async def assemble(
-    config: Config, make: MakeConsensus | None = None, entrance: Entrance | None = None
+    config: Config, make: MakeConsensus | None = None, provider: ListenerProvider | None = None
 ) -> Node:
     """Open the data and put a node together. Its client port is bound, and serves nothing yet.
 
-    `make` returns another consensus than the usual one; without `entrance` calls come from the network.
+    `make` returns another consensus than the usual one; without `provider` calls come from the network.
 
     Raises DirectoryRefused, storage.errors.StorageError, raft.errors.DamagedHardState, ConfigError, OSError.
     """
     keyring = await _load_keys(config)
-    entrance = entrance or Network(config)
+    provider = provider or Network(config)
     with locked_directory(config.data):  # `node-id` is read or written before the log takes its own lock
-        return _assemble(config, make, entrance, keyring)
+        return _assemble(config, make, provider, keyring)
 
 
-def _assemble(config: Config, make: MakeConsensus | None, entrance: Entrance, keyring: Keyring) -> Node:
-    certificates, address = entrance.certificates, entrance.address
+def _assemble(
+    config: Config, make: MakeConsensus | None, provider: ListenerProvider, keyring: Keyring
+) -> Node:
+    certificates, address = provider.certificates, provider.address
     directory = open_directory(config.data, config.node_id, config.cluster)
     log = _open_log(config, directory)
     try:
@@ -80,11 +82,11 @@ def _assemble(config: Config, make: MakeConsensus | None, entrance: Entrance, ke
         statuses = Statuses(raft_group, channels, config, str(address), describe_host)
         members = MemberRelay(config.node_id, consensus, channels)
         services = Services(config, raft_group, router, statuses, why_unreachable, members.routed)
-        fronts = entrance.fronts(raft_group, services, statuses)
+        listeners = provider.listeners(raft_group, services, statuses)
     except BaseException:
         log.close()
         raise
-    return Node(config, Parts(raft_group, services, router, channels, statuses, fronts, executor), address)
+    return Node(config, Parts(raft_group, services, router, channels, statuses, listeners, executor), address)
 
 
 def make_consensus(

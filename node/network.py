@@ -5,22 +5,22 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from quorumlog.node.config.node_config import Config
-from quorumlog.node.grpc.front import GrpcFront
-from quorumlog.node.grpc.guard import Guard
+from quorumlog.node.grpc.auth import AuthInterceptor
+from quorumlog.node.grpc.front import GrpcListener
 from quorumlog.node.grpc.health import SERVICE_NAME as HEALTH_NAME
 from quorumlog.node.grpc.listener import Server, open_port
-from quorumlog.node.grpc.login import LoginFront
-from quorumlog.node.node import Front
+from quorumlog.node.grpc.login import LoginListener
+from quorumlog.node.node import Listener
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
-from quorumlog.node.wire.front import WireFront
+from quorumlog.node.wire.listener import WireListener
 from quorumlog.proto import service_pb2
 
 if TYPE_CHECKING:
-    from quorumlog.node.kafka.front import KafkaFront
+    from quorumlog.node.kafka.listener import KafkaListener
     from quorumlog.node.security.tls import Certificates
 
 
@@ -36,49 +36,51 @@ class Network:
 
             self.certificates = Certificates(config.tls, config.cluster, config.node_id)
         self._grants = Grants(config.grants)
-        self._wire: WireFront | None = None
-        self._kafka: KafkaFront | None = None
+        self._wire: WireListener | None = None
+        self._kafka: KafkaListener | None = None
         self._raft_group: RaftGroup | None = None  # after the port: the members are not known before
-        guard = (
-            Guard(config.cluster, self._grants, self._is_member) if self.certificates is not None else None
+        interceptor = (
+            AuthInterceptor(config.cluster, self._grants, self._is_member)
+            if self.certificates is not None
+            else None
         )
-        self._port = open_port(config, guard, self.certificates)
+        self._port = open_port(config, interceptor, self.certificates)
         self.address = self._port.address
         _reflect(self._port.server)
-        self._login: LoginFront | None = None
+        self._login: LoginListener | None = None
         if config.login is not None and self.certificates is not None:
-            self._login = LoginFront(config, self._grants, self.certificates)
+            self._login = LoginListener(config, self._grants, self.certificates)
             _reflect(self._login.port.server)
 
-    def fronts(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> list[Front]:
+    def listeners(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> list[Listener]:
         self._raft_group = raft_group
         self._grants.follow(raft_group)
         config, runner = self._config, services.runner
-        budget = ResponseBudget(config.limits.write_timeout_s, self._cut)
-        grpc_front = GrpcFront(self._port, runner, raft_group, budget)
-        fronts: list[Front] = [grpc_front]
+        budget = ResponseBudget(config.limits.write_timeout_s, self._disconnect)
+        grpc_listener = GrpcListener(self._port, runner, raft_group, budget)
+        listeners: list[Listener] = [grpc_listener]
         if config.wire is not None:
-            self._wire = WireFront(config, runner, budget, statuses, self._grants, self.certificates)
-            fronts.append(self._wire)
+            self._wire = WireListener(config, runner, budget, statuses, self._grants, self.certificates)
+            listeners.append(self._wire)
         if self._login is not None:
-            grpc_front.add_to(self._login.port)
+            grpc_listener.add_to(self._login.port)
             statuses.login_address = str(self._login.port.address)
             if self._wire is not None:
                 self._wire.logins = self._login.logins
-            fronts.append(self._login)
+            listeners.append(self._login)
         if config.kafka is not None:
-            from quorumlog.node.kafka.front import KafkaFront  # here, since it needs an extra
+            from quorumlog.node.kafka.listener import KafkaListener  # here, since it needs an extra
 
-            self._kafka = KafkaFront(
+            self._kafka = KafkaListener(
                 config, raft_group, services, budget, self._grants, self.certificates, statuses.unfit_peers
             )
             self._kafka.logins = self._login.logins if self._login is not None else None
-            fronts.append(self._kafka)
+            listeners.append(self._kafka)
         if config.http is not None:
-            from quorumlog.node.http.front import HttpFront  # here, since it costs memory
+            from quorumlog.node.http.listener import HttpListener  # here, since it costs memory
 
-            fronts.append(
-                HttpFront(
+            listeners.append(
+                HttpListener(
                     config, raft_group, services, statuses, runner.calls, self._grants, self.certificates
                 )
             )
@@ -86,15 +88,17 @@ class Network:
             from quorumlog.node.security.audit_topic import AuditTopic
 
             # Last, so that it stops after the last call.
-            fronts.append(AuditTopic(config.node_id, kept_bytes, raft_group, services.produce.produce))
-        return fronts
+            listeners.append(AuditTopic(config.node_id, kept_bytes, raft_group, services.produce.produce))
+        return listeners
 
-    def _cut(self, peer: str) -> None:
+    def _disconnect(self, peer: str) -> None:
         """End the connection of a peer that does not read; in any thread."""
-        if not any(front.cut(peer) for front in (self._wire, self._kafka) if front is not None):
-            self._port.cut(peer)
+        if not any(
+            listener.disconnect(peer) for listener in (self._wire, self._kafka) if listener is not None
+        ):
+            self._port.disconnect(peer)
             if self._login is not None:
-                self._login.port.cut(peer)
+                self._login.port.disconnect(peer)
 
     def _is_member(self, node_id: str) -> bool:
         return self._raft_group is not None and node_id in self._raft_group.consensus.members

@@ -35,12 +35,12 @@ logger = logging.getLogger(__name__)
 
 # A stop waits this long for another leader. A level one takes over within a few round trips; if there is
 # none, an election after the stop is no worse.
-_HAND_OVER_S = 1.0
+_TRANSFER_S = 1.0
 # Between two looks whether the node leads.
 _LED_S = 1.0
 
 
-class Front(Protocol):
+class Listener(Protocol):
     """A way in to the services: it turns requests into calls, and their results into responses."""
 
     async def start(self) -> None:
@@ -56,7 +56,7 @@ class Front(Protocol):
         """Let no more calls in, and those under way finish within the grace."""
 
 
-class Entrance(Protocol):
+class ListenerProvider(Protocol):
     """The source of calls: the network, or the program that the node is part of."""
 
     @property
@@ -67,7 +67,7 @@ class Entrance(Protocol):
     def certificates(self) -> Certificates | None:
         """The node's own, for the network; None: plain text."""
 
-    def fronts(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> Sequence[Front]:
+    def listeners(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> Sequence[Listener]:
         """Return the fronts for these services; called once."""
 
 
@@ -80,7 +80,7 @@ class Parts:
     router: Router
     channels: Channels
     statuses: Statuses
-    fronts: Sequence[Front]
+    listeners: Sequence[Listener]
     executor: ThreadPoolExecutor
 
 
@@ -113,15 +113,15 @@ class Node:
 
     async def start(self) -> None:
         """Take part in the cluster, then serve clients. Raises OSError if a port is taken."""
-        for front in self._parts.fronts:
-            await front.start()
+        for listener in self._parts.listeners:
+            await listener.start()
         try:
             await self._consensus.start()
         except OSError as error:
             listen = self._consensus.config.listen
             raise OSError(f"peer.listen: {listen} cannot be bound: {error}") from error
-        for front in self._parts.fronts:
-            await front.serve()
+        for listener in self._parts.listeners:
+            await listener.serve()
         self._key_watch.start()
         if len(self._config.members) > 1:
             self._tasks.append(asyncio.create_task(watch_names(self._config.members, self._votes)))
@@ -155,14 +155,14 @@ class Node:
         parts = self._parts
         for task in self._tasks:
             task.cancel()
-        for front in parts.fronts:
-            front.drain()
-        await self._hand_over()
+        for listener in parts.listeners:
+            listener.drain()
+        await self._transfer_leadership()
         parts.raft_group.fitness.stop()
         parts.services.stop()
         parts.router.stop()
-        for front in parts.fronts:
-            await front.stop(self._config.limits.shutdown_grace_s)
+        for listener in parts.listeners:
+            await listener.stop(self._config.limits.shutdown_grace_s)
         await parts.channels.close()
         await self._consensus.stop()
         parts.executor.shutdown()
@@ -171,13 +171,13 @@ class Node:
     def _votes(self) -> bool:
         return self._consensus.why_not_voting is None
 
-    async def _hand_over(self) -> None:
+    async def _transfer_leadership(self) -> None:
         """Let another node lead before this one goes: writes then pause for a moment, not for an election."""
         consensus = self._consensus
         if not consensus.is_leader or len(consensus.members) < 2:
             return
         try:
-            leader_id = await consensus.transfer_leadership(None, _HAND_OVER_S)
+            leader_id = await consensus.transfer_leadership(None, _TRANSFER_S)
         except (NotLeader, TransferFailed) as error:
             logger.info("leadership transfer failed; shutting down anyway: %s", error)
         else:

@@ -30,7 +30,7 @@ class ServiceManager:
         is_watched = environment.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
         self._watchdog_s = int(environment.get("WATCHDOG_USEC", "0")) / 1e6 if is_watched else 0.0
 
-    def tell(self, *states: str) -> None:
+    def notify(self, *states: str) -> None:
         """Send states such as READY=1."""
         if not self._address:
             return
@@ -45,7 +45,7 @@ class ServiceManager:
     async def keep_alive(self) -> None:
         """Tell it again and again that the event loop runs."""
         while self._address and self._watchdog_s:
-            self.tell("WATCHDOG=1")
+            self.notify("WATCHDOG=1")
             await asyncio.sleep(self._watchdog_s / 2)
 
 

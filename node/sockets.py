@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.config.parse import Address
-from quorumlog.node.security.access import Access, Certified
+from quorumlog.node.security.access import Access, Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.logins import Logins
 from quorumlog.raft.network.acceptor import Acceptor
 
 if TYPE_CHECKING:
-    from quorumlog.node.security.certified import Identifier
+    from quorumlog.node.security.certified import CertificateParser
     from quorumlog.node.security.tls import Certificates
 
 logger = logging.getLogger(__name__)
@@ -32,7 +32,7 @@ class Connection(Protocol):
     """A client connection, as its listener sees it."""
 
     peer: str
-    is_stranger: bool
+    is_unauthenticated: bool
 
     def abort(self) -> None:
         """Close the connection immediately."""
@@ -52,12 +52,12 @@ class TcpListener(Generic[_C]):
         self._section = section
         self._limits = config.limits
         self._grants = grants
-        self._identifier: Identifier | None = None
+        self._certificate_parser: CertificateParser | None = None
         self._tls: Callable[[], ssl.SSLContext] | None = None
         if certificates is not None:
-            from quorumlog.node.security.certified import Identifier  # only nodes with TLS need it
+            from quorumlog.node.security.certified import CertificateParser  # only nodes with TLS need it
 
-            self._identifier = Identifier(config.cluster)
+            self._certificate_parser = CertificateParser(config.cluster)
             self._tls = certificates.accepting if config.login is None else certificates.serving
         self._acceptors: list[Acceptor] = []
         self._connections: dict[_C, None] = {}
@@ -74,31 +74,31 @@ class TcpListener(Generic[_C]):
     def drain(self) -> None:
         """Do nothing: clients learn of the new leader from the responses."""
 
-    def cut(self, peer: str) -> bool:
+    def disconnect(self, peer: str) -> bool:
         """Close a peer's connection; return False if it has none here. Thread-safe."""
         found = [each for each in list(self._connections) if each.peer == peer]
         for connection in found:
             self._loop.call_soon_threadsafe(connection.abort)
         return bool(found)
 
-    def enter(self, connection: _C) -> bool:
+    def register(self, connection: _C) -> bool:
         """Register a new connection; return False if it must be closed."""
         if len(self._connections) >= self._limits.connections:
             self._warn(f"limits.connections ({self._limits.connections}) is reached")
             return False
         self._connections[connection] = None
-        if connection.is_stranger:
+        if connection.is_unauthenticated:
             self._unauthenticated[connection] = None
             if len(self._unauthenticated) > UNAUTHENTICATED_MAX:
                 self._drop(next(iter(self._unauthenticated)))
         return True
 
-    def leave(self, connection: _C) -> None:
+    def unregister(self, connection: _C) -> None:
         """Unregister a closed connection."""
         self._connections.pop(connection, None)
         self._unauthenticated.pop(connection, None)
 
-    def signed_in(self, connection: _C) -> None:
+    def mark_authenticated(self, connection: _C) -> None:
         """Record that a connection has authenticated."""
         self._unauthenticated.pop(connection, None)
 
@@ -110,12 +110,14 @@ class TcpListener(Generic[_C]):
     def _has_free_slot(self) -> bool:
         return self._calls_in_flight < self._limits.concurrent_calls
 
-    def _access(self, method: str, proof: Certified | bytes | None, peer: str) -> Access | None:
+    def _access(self, method: str, proof: Principal | bytes | None, peer: str) -> Access | None:
         """Identify a caller by its login or certificate; return None if TLS is off. Raises Refusal."""
-        if self._identifier is None:
+        if self._certificate_parser is None:
             return None
-        certified = proof if isinstance(proof, Certified) else self._identifier.certified(proof or b"", peer)
-        return Access(method, certified, peer, self._grants, None)
+        principal = (
+            proof if isinstance(proof, Principal) else self._certificate_parser.principal(proof or b"", peer)
+        )
+        return Access(method, principal, peer, self._grants, None)
 
     async def _listen(self, address: Address, connect: Callable[[], asyncio.Protocol]) -> str:
         """Bind a port and return its address. Raises OSError."""
@@ -131,7 +133,7 @@ class TcpListener(Generic[_C]):
             await acceptor.stop()
 
     def _drop(self, connection: _C) -> None:
-        self.leave(connection)
+        self.unregister(connection)
         connection.abort()
 
     def _warn(self, reason: str) -> None:
@@ -148,7 +150,7 @@ def peer_name(address: object) -> str:
     return f"ipv6:%5B{host}%5D:{port}" if ":" in host else f"ipv4:{host}:{port}"
 
 
-def notice_silence(sock: socket.socket | None) -> None:
+def enable_keepalive(sock: socket.socket | None) -> None:
     """Have the kernel end the connection of a machine that has vanished."""
     if sock is None:
         return

@@ -84,11 +84,11 @@ class Report:
         self.findings.append(Finding(error.file, error.position, error.entry, error.reason))
 
 
-class Unusable(Exception):
+class CannotVerify(Exception):
     """The directory cannot be checked at all."""
 
 
-class _Nothing:
+class _NoViews:
     """views.ViewSource: the replay looks at no view."""
 
     bases = ()
@@ -108,20 +108,20 @@ class Verifier:
         self._directory = SegmentDirectory(self._files, path / "group-0" / "log")
 
     def run(self) -> Report:
-        """Check everything. Raises Unusable."""
+        """Check everything. Raises CannotVerify."""
         report = self.report
         try:
             found = identity_of(self._path)
         except (DirectoryRefused, OSError) as error:
-            raise Unusable(str(error)) from error
+            raise CannotVerify(str(error)) from error
         report.node, report.cluster = found.node, found.cluster
         cluster_id = hashlib.blake2b(report.cluster.encode(), digest_size=CLUSTER_ID_BYTES).digest()
         group = self._path / "group-0"
         if not (group / LOCK_NAME).exists():
-            raise Unusable(f"{group}: no log found")
+            raise CannotVerify(f"{group}: no log found")
         lock = self._files.lock(group / LOCK_NAME)
         if lock is None:
-            raise Unusable(
+            raise CannotVerify(
                 f"{group}: in use by a running node; omit the directory to verify the running cluster"
             )
         try:
@@ -131,7 +131,7 @@ class Verifier:
                 is_new=found.files in (NEW, UNSAID),
             )
         except CannotOpen as error:
-            raise Unusable(str(error)) from error
+            raise CannotVerify(str(error)) from error
         finally:
             lock.release()
         return report
@@ -148,7 +148,9 @@ class Verifier:
             self.report.damage(damage)
             return
         if manifest.is_installing:
-            raise Unusable(f"{group}: a snapshot installation is unfinished; start the node to complete it")
+            raise CannotVerify(
+                f"{group}: a snapshot installation is unfinished; start the node to complete it"
+            )
         bases = sorted(base for base in listing.logs if base >= manifest.first_base)
         if not bases or bases[0] != manifest.first_base:
             name = file_name(manifest.first_base, "log")
@@ -312,7 +314,7 @@ class _Replay:
         return {file for topic in machine.archives.topics.values() for file in topic.all_files}
 
     def _begin(self, base: int) -> LogMachine | None:
-        machine = LogMachine(ViewSet(_Nothing()))
+        machine = LogMachine(ViewSet(_NoViews()))
         if base == 1:
             machine.restore(1, None)
             return machine
@@ -422,7 +424,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     try:
         report = Verifier(options.directory).run()
-    except (Unusable, OSError, BadFrame) as error:
+    except (CannotVerify, OSError, BadFrame) as error:
         print(f"quorumlog verify: {error}", file=sys.stderr)
         return FAILED
     print(json.dumps(asdict(report)) if options.json else text_of(report))

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias, cast
 
 import grpc
 
-from quorumlog.node.grpc.guard import current_access
+from quorumlog.node.grpc.auth import current_access
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request, note_message
 from quorumlog.node.machine.result import Refused

@@ -1,4 +1,4 @@
-"""GrpcFront: the client port of a node, with the services, health and reflection."""
+"""GrpcListener: the client port of a node, with the services, health and reflection."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method, Streaming
 
 
-class GrpcFront:
+class GrpcListener:
     """See the module, and node.Front."""
 
     def __init__(

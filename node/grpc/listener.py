@@ -16,7 +16,7 @@ import grpc
 
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.config.parse import Address
-from quorumlog.node.grpc.guard import Guard
+from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.node.peers.channels import MESSAGE_BYTES_MAX
 
@@ -37,7 +37,7 @@ _HANDSHAKE_MS = 5_000
 # New calls then go over a new connection, which shows its certificate again; those under way go on.
 _CONNECTION_AGE_MS = 3_600_000
 # Keeps the window of a stream at 64 KiB until it is read; gRPC would widen it to megabytes.
-_FOR_STRANGERS = (("grpc.http2.bdp_probe", 0),)
+_UNAUTHENTICATED_OPTIONS = (("grpc.http2.bdp_probe", 0),)
 
 
 class Server(Protocol):
@@ -59,13 +59,15 @@ class ClientPort:
 
     server: Server
     address: Address  # advertised
-    cut: Callable[[str], None]  # ends the connection of a peer, as its calls name it; from any thread
+    disconnect: Callable[[str], None]  # ends the connection of a peer, as its calls name it; from any thread
 
 
-def open_port(config: Config, guard: Guard | None, certificates: Certificates | None) -> ClientPort:
+def open_port(
+    config: Config, interceptor: AuthInterceptor | None, certificates: Certificates | None
+) -> ClientPort:
     """Return gRPC's server, bound and not started. Raises OSError."""
     server = grpc.aio.server(
-        interceptors=[guard] if guard is not None else [],
+        interceptors=[interceptor] if interceptor is not None else [],
         options=_options(config.limits.connections),
         maximum_concurrent_rpcs=config.limits.concurrent_calls,
     )
@@ -83,17 +85,17 @@ def open_port(config: Config, guard: Guard | None, certificates: Certificates | 
         )
     advertised = config.client.advertised
     address = advertised.with_port(port) if advertised.port == 0 else advertised
-    return ClientPort(server, address, partial(cut_connection, port=port))
+    return ClientPort(server, address, partial(close_connection, port=port))
 
 
 def open_login_port(
-    config: Config, guard: grpc.aio.ServerInterceptor, certificates: Certificates
+    config: Config, interceptor: grpc.aio.ServerInterceptor, certificates: Certificates
 ) -> ClientPort:
     """Return a second server, for users: strangers who fill it take no room from nodes. Raises OSError."""
     assert config.login is not None, "the port is optional"
     server = grpc.aio.server(
-        interceptors=[guard],
-        options=(*_options(config.limits.connections), *_FOR_STRANGERS),
+        interceptors=[interceptor],
+        options=(*_options(config.limits.connections), *_UNAUTHENTICATED_OPTIONS),
         maximum_concurrent_rpcs=config.limits.concurrent_calls,
     )
     listen, advertised = config.login.listen, config.login.advertised
@@ -102,7 +104,7 @@ def open_login_port(
     except RuntimeError as error:
         raise OSError(f"login.listen: {listen} cannot be bound: {error}") from error
     address = advertised if advertised.port else advertised.with_port(port)
-    return ClientPort(server, address, partial(cut_connection, port=port))
+    return ClientPort(server, address, partial(close_connection, port=port))
 
 
 def _options(connections: int) -> tuple[tuple[str, int], ...]:
@@ -132,7 +134,7 @@ def _options(connections: int) -> tuple[tuple[str, int], ...]:
     )
 
 
-def cut_connection(peer: str, port: int) -> None:
+def close_connection(peer: str, port: int) -> None:
     """Shut down the socket on which this process, at `port`, talks with a gRPC peer.
 
     gRPC has no API for this, so the function searches the descriptors of the process. It works on a duplicate
@@ -150,13 +152,13 @@ def cut_connection(peer: str, port: int) -> None:
         with contextlib.suppress(OSError):  # closed meanwhile, no socket, or not connected
             duplicate = os.dup(descriptor)
             try:
-                if _cut(duplicate, wanted, port):
+                if _disconnect(duplicate, wanted, port):
                     return
             finally:
                 os.close(duplicate)
 
 
-def _cut(descriptor: int, wanted: tuple[str, int], port: int) -> bool:
+def _disconnect(descriptor: int, wanted: tuple[str, int], port: int) -> bool:
     """Shut the descriptor down if it is the connection; it stays open."""
     connection = socket.socket(fileno=descriptor)
     try:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import grpc
 
 from quorumlog.node.config.node_config import Config
-from quorumlog.node.grpc.guard import Continuation, set_access
+from quorumlog.node.grpc.auth import Continuation, set_access
 from quorumlog.node.grpc.listener import open_login_port
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
 
 
-class LoginGuard(grpc.aio.ServerInterceptor):
+class LoginInterceptor(grpc.aio.ServerInterceptor):
     """Authenticates and authorizes each call."""
 
     def __init__(self, logins: Logins, grants: Grants) -> None:
@@ -48,7 +48,9 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         metadata, peer = dict(context.invocation_metadata() or ()), context.peer()
         authorization = metadata.pop(AUTHORIZATION, "")
         begin_request(metadata.items())
-        access = Access(method, await self._logins.sign_in(authorization, peer), peer, self._grants, None)
+        access = Access(
+            method, await self._logins.authenticate(authorization, peer), peer, self._grants, None
+        )
         if CALLER in metadata:
             access.deny("only cluster members may forward calls for clients")
         access.check_method()
@@ -91,13 +93,13 @@ async def _only_request(context: Any) -> Any:
     return request
 
 
-class LoginFront:
-    """See node.Front. GrpcFront adds the methods to `port`."""
+class LoginListener:
+    """See node.Front. GrpcListener adds the methods to `port`."""
 
     def __init__(self, config: Config, grants: Grants, certificates: Certificates) -> None:
         """Binds the port. Raises OSError."""
         self.logins = Logins(grants)
-        self.port = open_login_port(config, LoginGuard(self.logins, grants), certificates)
+        self.port = open_login_port(config, LoginInterceptor(self.logins, grants), certificates)
 
     async def start(self) -> None:
         """See Front: the port is bound already."""

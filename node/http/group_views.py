@@ -16,7 +16,7 @@ from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.call import HttpCall
 from quorumlog.node.http.history.history import History, lags_of
-from quorumlog.node.http.viewers import UNKNOWN
+from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
@@ -71,7 +71,7 @@ class GroupViews:
         return JSONResponse(
             {
                 "applied_index": self._machine.applied_index,
-                "known": viewer is not UNKNOWN,
+                "known": viewer is not UNAUTHENTICATED_CALLER,
                 "count": len(found),
                 "groups": shown,
             }

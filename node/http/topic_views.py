@@ -13,7 +13,7 @@ from quorumlog.node.http.app import Handler
 from quorumlog.node.http.call import HttpCall
 from quorumlog.node.http.history.history import History
 from quorumlog.node.http.topic_sizes import TopicSizes
-from quorumlog.node.http.viewers import UNKNOWN
+from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
@@ -69,7 +69,7 @@ class TopicViews:
         return JSONResponse(
             {
                 "applied_index": self._machine.applied_index,
-                "known": viewer is not UNKNOWN,
+                "known": viewer is not UNAUTHENTICATED_CALLER,
                 "count": len(found),
                 "topics": [self._summary(topic) async for topic in paced(shown)],
             }

@@ -13,14 +13,14 @@ from typing import Final
 from quorumlog.node.config.grants import Grant
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import PERMISSIONS, Access
-from quorumlog.node.security.certified import Identifier
+from quorumlog.node.security.certified import CertificateParser
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.proto.methods import Scope
 from quorumlog.proto.reason import Reason
 
 
-class Unknown:
+class Unauthenticated:
     """The caller without a certificate: sees no topic."""
 
     identity: Final = None
@@ -57,7 +57,7 @@ class Unknown:
         return self
 
 
-UNKNOWN: Final = Unknown()
+UNAUTHENTICATED_CALLER: Final = Unauthenticated()
 
 
 class Viewers:
@@ -66,7 +66,7 @@ class Viewers:
     def __init__(self, cluster: str, grants: Grants, *, tls: bool) -> None:
         self._grants = grants
         self._tls = tls
-        self._identifier = Identifier(cluster)
+        self._certificate_parser = CertificateParser(cluster)
 
     def of(self, method: str, certificate: bytes | None, peer: str) -> Caller:
         """Return the viewer with this certificate (DER), or without one, as `method` judges it.
@@ -78,16 +78,16 @@ class Viewers:
             return ANYONE
         if certificate is None:
             if not is_public:
-                UNKNOWN.admit()
-            return UNKNOWN
-        certified = self._identifier.certified(certificate, peer)
-        access = Access(method, certified, peer, self._grants, None)
+                UNAUTHENTICATED_CALLER.admit()
+            return UNAUTHENTICATED_CALLER
+        principal = self._certificate_parser.principal(certificate, peer)
+        access = Access(method, principal, peer, self._grants, None)
         if not is_public:
             access.admit()
             return access
-        if certified.identity.is_node:
-            return UNKNOWN  # nodes have nothing to look for here
+        if principal.identity.is_node:
+            return UNAUTHENTICATED_CALLER  # nodes have nothing to look for here
         access.check_fresh()
-        if not self._grants.are_known and not self._grants.in_file(certified.identity):
-            return UNKNOWN  # the rest of the metrics is needed most while there is no leader
+        if not self._grants.are_known and not self._grants.in_file(principal.identity):
+            return UNAUTHENTICATED_CALLER  # the rest of the metrics is needed most while there is no leader
         return access

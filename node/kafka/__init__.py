@@ -1,6 +1,6 @@
 """The Kafka listener: existing Kafka clients use the same log as native ones.
 
-    front.py         KafkaFront: the ports, and the limits on all connections together
+    front.py         KafkaListener: the ports, and the limits on all connections together
     connection.py    KafkaConnection: frames in, responses out, in order
     call.py          KafkaCall: one request, as a handler sees it
     apis.py          the table of API keys: versions, permission and handler of each

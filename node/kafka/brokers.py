@@ -35,7 +35,7 @@ class Broker(NamedTuple):
     rack: str | None
 
 
-class View(NamedTuple):
+class ClusterView(NamedTuple):
     """The cluster at one moment. Every partition has the same leader and replicas."""
 
     brokers: tuple[Broker, ...]
@@ -65,7 +65,7 @@ class Brokers:
         self._consensus.on_role.append(self._on_role)
 
     @property
-    def is_cut_off(self) -> bool:
+    def is_isolated(self) -> bool:
         """True if this node has known no leader for longer than an election takes."""
         return asyncio.get_running_loop().time() > self._leaderless_s + self._raft_group.leader_wait_s
 
@@ -85,7 +85,7 @@ class Brokers:
 
         During an election this waits for its outcome, so a client learns the new leader at its first try.
         """
-        if self.is_cut_off:
+        if self.is_isolated:
             return False
         deadline = Deadline.after(self._raft_group.leader_wait_s, asyncio.get_running_loop().time)
         try:
@@ -94,7 +94,7 @@ class Brokers:
             return False
         return True
 
-    def view(self, listener: int) -> View:
+    def view(self, listener: int) -> ClusterView:
         """Return the cluster for a client of the listener at this position."""
         consensus = self._consensus
         members, peers = consensus.members, consensus.peers
@@ -110,13 +110,13 @@ class Brokers:
         brokers = {name: each for name, each in sorted(found.items()) if each is not None}
         own = brokers[consensus.node_id]
         leader = brokers.get(self._last_leader, own)  # never none: some clients would fail their writes
-        if self.is_cut_off and (others := [each for each in brokers.values() if each is not own]):
+        if self.is_isolated and (others := [each for each in brokers.values() if each is not own]):
             leader = others[int(asyncio.get_running_loop().time()) % len(others)]  # they may know more
         voters = {name: member.number for name, member in members.items() if not member.learner}
         lagging = {name for name, peer in peers.items() if not peer.connected or peer.state == "snapshot"}
         replicas = sorted(voters.values())
         in_sync = [number for name, number in voters.items() if name not in lagging]
-        return View(
+        return ClusterView(
             tuple(brokers.values()),
             leader,
             consensus.term,
@@ -124,7 +124,7 @@ class Brokers:
             tuple(sorted({*in_sync, leader.node_id})),
         )
 
-    def read_replica(self, view: View, rack: str) -> int:
+    def read_replica(self, view: ClusterView, rack: str) -> int:
         """Return a follower in this rack that is fit to serve reads, or -1.
 
         The followers are polled in the background, and only while clients ask. A client that is sent to a

@@ -1,4 +1,4 @@
-"""KafkaCall: one request as its handler sees it, and Context: the parts of the node that all handlers use."""
+"""The request, the connection and the node, as the handlers of Kafka requests see them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar
 from google.protobuf.message import Message
 
 from quorumlog.node.config.node_config import Config, KafkaConfig
-from quorumlog.node.kafka.brokers import Brokers, View
+from quorumlog.node.kafka.brokers import Brokers, ClusterView
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.positions import Positions
 from quorumlog.node.kafka.sasl import Sasl
@@ -32,7 +32,7 @@ NOT_REQUESTED: Final = -(2**31)  # in place of authorized operations
 
 
 @dataclass(slots=True)
-class Context:
+class ListenerContext:
     """See the module."""
 
     config: Config
@@ -62,7 +62,7 @@ class Client(Protocol):
         """Return when the node has room for a response of this size. Raises Refusal (BUSY)."""
 
 
-class Idle(Protocol):
+class IdleRequest(Protocol):
     """A request that has waited in vain. Its repeats need no parsing and no task while nothing changes."""
 
     response: list[bytes]
@@ -78,7 +78,7 @@ class Idle(Protocol):
 class KafkaCall:
     """See the module. It is also the Call that the services get."""
 
-    context: Context
+    context: ListenerContext
     client: Client
     caller: Caller
     owner: str
@@ -87,11 +87,11 @@ class KafkaCall:
     client_id: str
     began_s: float  # by the event loop's clock
     throttled_ms: int = 0
-    idle: Idle | None = None  # set by the handler
+    idle: IdleRequest | None = None  # set by the handler
     may_forward: bool = True
 
     @property
-    def view(self) -> View:
+    def view(self) -> ClusterView:
         """The brokers and the leader, with the addresses for this client."""
         return self.context.brokers.view(self.client.listener)
 

@@ -23,12 +23,12 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorumlog.node.kafka.apis import API_VERSIONS, APIS, PRODUCE, PRODUCE_LOWEST_SERVED, Api, versions_of
-from quorumlog.node.kafka.call import Idle, KafkaCall
+from quorumlog.node.kafka.call import IdleRequest, KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
 from quorumlog.node.kafka.codec.writer import encode
-from quorumlog.node.kafka.handlers.produce import Production
+from quorumlog.node.kafka.handlers.produce import ProduceHandler
 from quorumlog.node.kafka.positions import Positions
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
@@ -36,13 +36,13 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseSlot
 from quorumlog.node.service.throttle import ASKING
-from quorumlog.node.sockets import notice_silence, peer_name
+from quorumlog.node.sockets import enable_keepalive, peer_name
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB
 from quorumlog.raft.base.errors import RaftError
 
 if TYPE_CHECKING:
-    from quorumlog.node.kafka.front import KafkaFront
+    from quorumlog.node.kafka.listener import KafkaListener
 
 logger = logging.getLogger(__name__)
 
@@ -79,12 +79,12 @@ class KafkaConnection(asyncio.Protocol):
     transport: asyncio.Transport
     sasl: Sasl
 
-    def __init__(self, listener: KafkaFront, endpoint: int) -> None:
+    def __init__(self, listener: KafkaListener, endpoint: int) -> None:
         self.peer = self.host = ""
         self.listener = endpoint
         self.positions = Positions()
         self.evicted = "", -math.inf
-        self.is_stranger = False  # it has no certificate, and has not signed in yet
+        self.is_unauthenticated = False  # it has no certificate, and has not signed in yet
         self.task: asyncio.Future[None] | None = None  # nothing else begins while there is one
         self._listener = listener
         self._context = listener.context
@@ -93,7 +93,7 @@ class KafkaConnection(asyncio.Protocol):
         self._requests: deque[_Request] = deque()  # begun, and not sent yet
         self._admitted = 0  # call slots that it holds at the listener
         self._client_id = ""
-        self._idle: tuple[tuple[Any, bytes], Idle] | None = None  # with its request's class and bytes
+        self._idle: tuple[tuple[Any, bytes], IdleRequest] | None = None  # with its request's class and bytes
         self._timer: asyncio.TimerHandle | None = None  # ends a stranger, or looks whether a quota is paid
         self._debts: set[tuple[str, str]] = set()  # owner and kind of the quotas that mute it
         self._slots: list[ResponseSlot] = []  # of responses that the socket has not taken
@@ -109,12 +109,12 @@ class KafkaConnection(asyncio.Protocol):
         self.peer, self.host = peer_name(address), address[0] if address else ""
         tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
         self._certificate = tls.getpeercert(binary_form=True) if tls is not None else None
-        self.is_stranger = tls is not None and self._certificate is None
+        self.is_unauthenticated = tls is not None and self._certificate is None
         self.sasl = Sasl(self._listener.logins, self.peer)
-        notice_silence(transport.get_extra_info("socket"))
-        if not self._listener.enter(self):
+        enable_keepalive(transport.get_extra_info("socket"))
+        if not self._listener.register(self):
             self.transport.abort()
-        elif self.is_stranger:
+        elif self.is_unauthenticated:
             self._timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self.transport.abort)
 
     def data_received(self, data: bytes) -> None:
@@ -182,7 +182,7 @@ class KafkaConnection(asyncio.Protocol):
         self._cancel_timer()
         self._buffer = bytearray()
         self._release()
-        self._listener.leave(self)
+        self._listener.unregister(self)
         while self._admitted:
             self._end_call()
 
@@ -217,14 +217,15 @@ class KafkaConnection(asyncio.Protocol):
         )
         if held > SMALL_BYTES or self._is_holding:
             self._is_holding = held > SMALL_BYTES
-            self._listener.holds(self, held if self._is_holding else 0)
+            self._listener.record_buffered(self, held if self._is_holding else 0)
 
     def _begin_all(self) -> bool:
         """Return whether a whole frame has to wait."""
         buffer = self._buffer
         while len(buffer) >= _SIZE.size and (self._is_draining or not self.transport.is_closing()):
             (size,) = _SIZE.unpack_from(buffer)
-            if not _HEADER.size <= size <= (most := SMALL_BYTES if self.is_stranger else FRAME_BYTES_MAX):
+            most = SMALL_BYTES if self.is_unauthenticated else FRAME_BYTES_MAX
+            if not _HEADER.size <= size <= most:
                 raise BadRequest(f"frame size: expected {_HEADER.size} to {most} bytes, got {size}")
             end = _SIZE.size + size
             if len(buffer) < _SIZE.size + _HEADER.size:
@@ -287,19 +288,19 @@ class KafkaConnection(asyncio.Protocol):
             return
         start, cursor.elements_max = cursor.at, _INLINE_ELEMENTS
         try:
-            production = self._production(request, call, reader_of(kind)(cursor))
+            handler = self._produce_handler(request, call, reader_of(kind)(cursor))
         except BadRequest:  # or too large to parse here
             self._start(self._produce_slowly(request, call, kind, Cursor(cursor.data, start)))
             return
-        if not production.begin_now():
-            self._start(production.begin())
+        if not handler.begin_now():
+            self._start(handler.begin())
 
     def _call(self, api: Api, version: int) -> KafkaCall:
         caller: Caller = ANYONE
         if api is not PRODUCE:  # the leader validates a write against its current state anyway
             self._context.services.runner.admit(while_stopping=True)
         if api.method is not None:
-            if self.is_stranger:
+            if self.is_unauthenticated:
                 raise BadRequest("authentication is required: use a client certificate or SASL")
             caller = self._listener.caller(api.method, self.sasl.user or self._certificate, self.peer)
         owner = caller.identity.name if caller.identity is not None else self.peer
@@ -315,7 +316,7 @@ class KafkaConnection(asyncio.Protocol):
         self.task.add_done_callback(self._ended)
 
     def _waited(
-        self, idle: Idle, call: KafkaCall, kind: Any, cursor: Cursor, watcher: asyncio.Future[None]
+        self, idle: IdleRequest, call: KafkaCall, kind: Any, cursor: Cursor, watcher: asyncio.Future[None]
     ) -> None:
         if self.transport.is_closing() and not self._is_draining:
             self.task = None
@@ -356,17 +357,17 @@ class KafkaConnection(asyncio.Protocol):
         self._finish(request, response)
         if self.sasl.has_failed:
             self.close("SASL authentication failed", logging.DEBUG)  # the audit log has it, within limits
-        elif self.is_stranger and self.sasl.user is not None:
-            self.is_stranger = False
+        elif self.is_unauthenticated and self.sasl.user is not None:
+            self.is_unauthenticated = False
             self._cancel_timer()
-            self._listener.signed_in(self)
+            self._listener.mark_authenticated(self)
 
     async def _produce_slowly(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
-        await self._production(request, call, await self._parsed(kind, cursor)).begin()
+        await self._produce_handler(request, call, await self._parsed(kind, cursor)).begin()
 
-    def _production(self, request: _Request, call: KafkaCall, fields: Fields) -> Production:
+    def _produce_handler(self, request: _Request, call: KafkaCall, fields: Fields) -> ProduceHandler:
         self._skips_acks = fields["acks"] == 0
-        return Production(call, fields, partial(self._produced, request))
+        return ProduceHandler(call, fields, partial(self._produced, request))
 
     # Responses.
 

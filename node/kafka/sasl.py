@@ -8,7 +8,7 @@ import secrets
 from typing import Final
 
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.security.access import Certified
+from quorumlog.node.security.access import Principal
 from quorumlog.node.security.logins import Challenge, Logins
 from quorumlog.proto.login import scram
 from quorumlog.proto.login.authorization import basic
@@ -27,7 +27,7 @@ class Sasl:
         """`logins`: None if this node takes no passwords."""
         self.mechanisms = [] if logins is None else [PLAIN, *scram.HASHES]
         self.mechanism = ""  # from the handshake
-        self.user: Certified | None = None
+        self.user: Principal | None = None
         self.has_failed = False
         self._logins = logins
         self._peer = peer
@@ -51,7 +51,7 @@ class Sasl:
         acting_as, user, password = message.split("\0")
         if acting_as not in ("", user) or ":" in user:
             raise ValueError("the authorization id differs from the user")
-        self.user = await logins.sign_in(basic(user, password), self._peer)
+        self.user = await logins.authenticate(basic(user, password), self._peer)
         return b""
 
     def _first(self, logins: Logins, message: str) -> str:

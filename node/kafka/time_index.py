@@ -21,7 +21,7 @@ from quorumlog.storage.view import NO_TIMESTAMP, BatchRow, Span
 _ROWS: Final = 128  # in one lookup
 
 
-class Found(NamedTuple):
+class TimestampedOffset(NamedTuple):
     """A record."""
 
     timestamp_ms: int
@@ -36,7 +36,7 @@ class TimeIndex:
         self._reader = raft_group.reader
         self._views = raft_group.machine.views
 
-    async def first_at(self, place: Place, timestamp_ms: int) -> Found | None:
+    async def first_at(self, place: Place, timestamp_ms: int) -> TimestampedOffset | None:
         """Return the first record with at least this timestamp."""
         offset, end = await self._reader.earliest(place), place.partition.next_offset
 
@@ -52,7 +52,7 @@ class TimeIndex:
             offset = file.end
         return None
 
-    async def largest(self, place: Place) -> Found | None:
+    async def largest(self, place: Place) -> TimestampedOffset | None:
         """Return the first record with the largest timestamp.
 
         The most promising candidate is split until it is a record: file, block, batch. Bounds may be too
@@ -62,11 +62,11 @@ class TimeIndex:
         files = await self._reader.look_up(
             lambda: list(self._views.file_spans(*place.key, start, NO_TIMESTAMP))
         )
-        heap: list[tuple[int, int, str, Span | BatchRow | Found]]
+        heap: list[tuple[int, int, str, Span | BatchRow | TimestampedOffset]]
         heap = sorted((-each.largest_ms, each.first, "file", each) for each in files)
         while heap:
             _, _, kind, best = heappop(heap)
-            if isinstance(best, Found):
+            if isinstance(best, TimestampedOffset):
                 return best
             if isinstance(best, BatchRow):
                 records = await self._records(place, best)
@@ -105,20 +105,20 @@ class TimeIndex:
             offset = rows[-1].next_offset
         return rows
 
-    async def _records(self, place: Place, row: BatchRow) -> list[Found]:
+    async def _records(self, place: Place, row: BatchRow) -> list[TimestampedOffset]:
         if (first := max(row.base_offset, place.partition.start_offset)) >= row.next_offset:
             return []
-        found: list[Found] = []
+        found: list[TimestampedOffset] = []
         for stored, body in await self._reader.batches(await self._reader.select(place, first, 0)):
             loop, executor = asyncio.get_running_loop(), self._raft_group.executor
             found += await loop.run_in_executor(executor, _timestamps, stored, body, first)
         return found
 
 
-def _timestamps(row: BatchRow, body: bytes, first: int) -> list[Found]:
+def _timestamps(row: BatchRow, body: bytes, first: int) -> list[TimestampedOffset]:
     columns = decode_checked_batch(row.header(), body)
     pairs = zip(columns.timestamp_deltas or [0] * row.count, columns.offset_deltas, strict=True)
-    found = (Found(row.first_timestamp_ms + ms, row.base_offset + delta) for ms, delta in pairs)
+    found = (TimestampedOffset(row.first_timestamp_ms + ms, row.base_offset + delta) for ms, delta in pairs)
     return [each for each in found if each.offset >= first]
 
 

@@ -58,7 +58,7 @@ PERMISSIONS: Final[dict[str, Permission]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Certified:
+class Principal:
     """An authenticated client or node, and when its authentication expires (seconds since 1970)."""
 
     identity: Identity
@@ -68,18 +68,18 @@ class Certified:
 class Access:
     """The permissions of one request; the services know it as Caller."""
 
-    __slots__ = ("_certified", "_grants", "_method", "_peer", "_permission", "_via", "identity")
+    __slots__ = ("_grants", "_method", "_peer", "_permission", "_principal", "_via", "identity")
 
     def __init__(
-        self, method: str, certified: Certified, peer: str, grants: Grants, forwarded: Identity | None
+        self, method: str, principal: Principal, peer: str, grants: Grants, forwarded: Identity | None
     ) -> None:
         self._method = method
         self._permission: Permission | None = PERMISSIONS.get(method)
-        self._certified = certified
+        self._principal = principal
         self._grants = grants
         self._peer = peer
-        self._via = certified.identity if forwarded is not None else None
-        self.identity = forwarded or certified.identity
+        self._via = principal.identity if forwarded is not None else None
+        self.identity = forwarded or principal.identity
 
     def admit(self) -> None:
         """Authorize the call by its method alone, and audit it. Raises Refusal."""
@@ -145,7 +145,7 @@ class Access:
 
     def calling(self, method: str) -> Access:
         return Access(
-            method, self._certified, self._peer, self._grants, None if self._via is None else self.identity
+            method, self._principal, self._peer, self._grants, None if self._via is None else self.identity
         )
 
     def check_fresh(self) -> None:
@@ -156,9 +156,9 @@ class Access:
                 problem = f"the password or token of {self.identity} is no longer valid"
                 self._log("denied", problem)
                 raise Refusal(Reason.UNAUTHENTICATED, problem)
-        if time.time() >= self._certified.expires_s:
-            kind = "token" if self._certified.identity.user_version else "certificate"
-            problem = f"the {kind} of {self._certified.identity} has expired"
+        if time.time() >= self._principal.expires_s:
+            kind = "token" if self._principal.identity.user_version else "certificate"
+            problem = f"the {kind} of {self._principal.identity} has expired"
             self._log("denied", problem)
             raise Refusal(Reason.UNAUTHENTICATED, problem)
 

@@ -24,7 +24,7 @@ OF_USER: Final = Limit(20, 1.0)  # from one address
 OF_ADDRESS: Final = Limit(100, 0.1)  # wider: one program with an old password must not block its neighbours
 
 
-class Attempts:
+class LoginRateLimiter:
     """An attempt counts as a failure until it succeeds, so parallel guesses gain nothing."""
 
     def __init__(self) -> None:

@@ -22,7 +22,7 @@ from quorumlog.node.logs import audit
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import is_user_topic
-from quorumlog.node.security.access import Access, Certified
+from quorumlog.node.security.access import Access, Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.call import Call
 from quorumlog.node.service.refusal_table import refused_for
@@ -44,7 +44,7 @@ _BATCH_EVENTS: Final = 50  # of 300 bytes, usually: far below any sensible limit
 class AuditorCall:
     """The Call in which a node writes to the audit topic. A follower forwards it like any other."""
 
-    caller = Access(Method.PRODUCE, Certified(AUDITOR, math.inf), "", Grants(None), None)
+    caller = Access(Method.PRODUCE, Principal(AUDITOR, math.inf), "", Grants(None), None)
     owner = AUDITOR.name
     may_forward = True
 

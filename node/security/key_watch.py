@@ -78,9 +78,9 @@ class KeyWatch:
         problem = f"key {key_id} has encrypted up to {count} batches: rotate it"
         self._consensus.set_alarm(Alarm.KEY_ROTATION_DUE, problem if count >= ROTATE_AT else "")
         if lacks_key and self._consensus.is_leader:
-            await self._hand_over(key_id)
+            await self._transfer_leadership(key_id)
 
-    async def _hand_over(self, key_id: str) -> None:
+    async def _transfer_leadership(self, key_id: str) -> None:
         """Transfer leadership to a node that has the key, because this one must refuse every record."""
         for node in (await self._statuses.gather(_TIMEOUT_S)).nodes:
             member = self._consensus.members.get(node.node_id)

@@ -21,8 +21,8 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.security.access import Certified
-from quorumlog.node.security.attempts import Attempts
+from quorumlog.node.security.access import Principal
+from quorumlog.node.security.attempts import LoginRateLimiter
 from quorumlog.node.security.grants import Grants
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.identity import Identity
@@ -46,7 +46,7 @@ _DECOY: Final = entry_pb2.ScramVerifier(
 
 class _Login(NamedTuple):
     fingerprint: bytes  # of the authorization
-    check: asyncio.Task[Certified | None]
+    check: asyncio.Task[Principal | None]
 
 
 class Challenge(NamedTuple):
@@ -61,14 +61,14 @@ class Logins:
 
     def __init__(self, grants: Grants) -> None:
         self._grants = grants
-        self._attempts = Attempts()
+        self._attempts = LoginRateLimiter()
         self._clock = time.monotonic
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="login")
         self._key = os.urandom(32)
         self._by_peer: OrderedDict[str, _Login] = OrderedDict()
-        self._waiting: set[asyncio.Task[Certified | None]] = set()
+        self._waiting: set[asyncio.Task[Principal | None]] = set()
 
-    async def sign_in(self, authorization: str, peer: str) -> Certified:
+    async def authenticate(self, authorization: str, peer: str) -> Principal:
         """Return the user. Raises Refusal (UNAUTHENTICATED, BUSY, NOT_CAUGHT_UP)."""
         fingerprint = hashlib.blake2s(authorization.encode(errors="replace"), key=self._key).digest()
         login = self._by_peer.pop(peer, None)
@@ -94,7 +94,7 @@ class Logins:
         )
         return Challenge(None, decoy)
 
-    def check_proof(self, challenge: Challenge, transcript: bytes, proof: bytes, peer: str) -> Certified:
+    def check_proof(self, challenge: Challenge, transcript: bytes, proof: bytes, peer: str) -> Principal:
         """End a SCRAM exchange, and return the user. Raises Refusal (UNAUTHENTICATED)."""
         return _valid(
             self._outcome(challenge.user, scram.proves(challenge.verifier, transcript, proof), peer)
@@ -109,13 +109,13 @@ class Logins:
     def _still_counts(self, login: _Login) -> bool:
         if not login.check.done():
             return True
-        certified = login.check.result()
-        if certified is None:
+        principal = login.check.result()
+        if principal is None:
             return False
-        user = self._grants.user(certified.identity.name)
-        return user is not None and user.version == certified.identity.user_version
+        user = self._grants.user(principal.identity.name)
+        return user is not None and user.version == principal.identity.user_version
 
-    def _begin(self, authorization: str, peer: str) -> asyncio.Task[Certified | None]:
+    def _begin(self, authorization: str, peer: str) -> asyncio.Task[Principal | None]:
         """Audit only attempts within the limits: unauthenticated clients must not flush the audit log."""
         credentials = credentials_in(authorization)
         if credentials is None:
@@ -131,25 +131,25 @@ class Logins:
         check.add_done_callback(self._waiting.discard)
         return check
 
-    async def _check(self, user: entry_pb2.User | None, password: bytes, peer: str) -> Certified | None:
+    async def _check(self, user: entry_pb2.User | None, password: bytes, peer: str) -> Principal | None:
         verifier = _DECOY if user is None else min(user.verifiers, key=lambda each: each.mechanism)
         loop = asyncio.get_running_loop()
         return self._outcome(
             user, await loop.run_in_executor(self._thread, scram.matches, verifier, password), peer
         )
 
-    def _outcome(self, user: entry_pb2.User | None, is_right: bool, peer: str) -> Certified | None:
+    def _outcome(self, user: entry_pb2.User | None, is_right: bool, peer: str) -> Principal | None:
         if not is_right or user is None:
             # An unknown name is not logged: it may be a password in the wrong field.
             audit("login_failed", is_denied=True, caller=user.name if user else "", peer=peer, why=_WRONG)
             return None
         self._attempts.succeeded(peer, user.name)
-        return Certified(Identity(user.name, user_version=user.version), user.expires_ms / 1000 or math.inf)
+        return Principal(Identity(user.name, user_version=user.version), user.expires_ms / 1000 or math.inf)
 
 
-def _valid(certified: Certified | None) -> Certified:
-    if certified is None:
+def _valid(principal: Principal | None) -> Principal:
+    if principal is None:
         raise Refusal(Reason.UNAUTHENTICATED, _WRONG)
-    if time.time() >= certified.expires_s:
-        raise Refusal(Reason.UNAUTHENTICATED, f"the token of {certified.identity} has expired")
-    return certified
+    if time.time() >= principal.expires_s:
+        raise Refusal(Reason.UNAUTHENTICATED, f"the token of {principal.identity} has expired")
+    return principal

@@ -34,12 +34,12 @@ _WARN_BEFORE = dt.timedelta(days=14)
 _Stamp = tuple[tuple[int, int, int], ...]  # changes when a file is replaced
 
 
-class Unfit(Exception):
+class InvalidCertificate(Exception):
     """The files are not valid for a node of this name."""
 
 
 @dataclass(frozen=True, slots=True)
-class Loaded:
+class TlsContexts:
     """The files as they were at one moment."""
 
     generation: int  # grows with every change
@@ -65,13 +65,13 @@ class Certificates:
         try:
             self._stamp = _stamp(files)
             self._loaded = self._load(1)
-        except (OSError, Unfit) as error:
+        except (OSError, InvalidCertificate) as error:
             named = f"{files.certificate}, {files.key}, {files.authority}"
             raise ConfigError(
                 "configuration", "tls", f"expected matching PEM files ({named}): {error}"
             ) from error
 
-    def current(self) -> Loaded:
+    def current(self) -> TlsContexts:
         """Return the contexts for new connections."""
         with self._lock:
             now_s = time.monotonic()
@@ -133,24 +133,24 @@ class Certificates:
             if stamp == self._stamp:
                 return
             self._loaded = self._load(self._loaded.generation + 1)
-        except (OSError, Unfit) as error:
+        except (OSError, InvalidCertificate) as error:
             logger.error("cannot use the changed TLS files; keeping the previous ones: %s", error)
             return
         self._stamp = stamp
         logger.info("reloaded the TLS files; new connections use them")
 
-    def _load(self, generation: int) -> Loaded:
+    def _load(self, generation: int) -> TlsContexts:
         stamp = _stamp(self._files)
         certificate, key, authority = map(read_path, _paths(self._files))
         accepting, dialling = self._context(ssl.PROTOCOL_TLS_SERVER), self._context(ssl.PROTOCOL_TLS_CLIENT)
         serving = self._context(ssl.PROTOCOL_TLS_SERVER)
         serving.verify_mode = ssl.CERT_OPTIONAL
         if _stamp(self._files) != stamp:
-            raise Unfit("the files are still being replaced")
+            raise InvalidCertificate("the files are still being replaced")
         if problem := why_unusable(key):
-            raise Unfit(problem)
+            raise InvalidCertificate(problem)
         expires_s = self._check(certificate)
-        return Loaded(generation, certificate, key, authority, expires_s, accepting, dialling, serving)
+        return TlsContexts(generation, certificate, key, authority, expires_s, accepting, dialling, serving)
 
     def _context(self, protocol: int) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)
@@ -164,19 +164,21 @@ class Certificates:
     def _check(self, pem: bytes) -> float:
         """Return when the certificate expires, in seconds since 1970.
 
-        Raises Unfit if others would reject it, to fail now instead of at each connection.
+        Raises InvalidCertificate if others would reject it, to fail now instead of at each connection.
         """
         certificate = _parsed(pem)
         try:
             identity = identity_of(self._cluster, certificate)
         except BadIdentity as error:
-            raise Unfit(str(error)) from error
+            raise InvalidCertificate(str(error)) from error
         if identity != Identity(self._node_id, is_node=True):
-            raise Unfit(f"the certificate belongs to {identity}, not to node {self._node_id}")
+            raise InvalidCertificate(f"the certificate belongs to {identity}, not to node {self._node_id}")
         now = dt.datetime.now(dt.UTC)
         begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
         if not begins <= now < ends:
-            raise Unfit(f"the certificate is expired or not yet valid: it is valid from {begins} to {ends}")
+            raise InvalidCertificate(
+                f"the certificate is expired or not yet valid: it is valid from {begins} to {ends}"
+            )
         level = logging.WARNING if ends - now < _WARN_BEFORE else logging.INFO
         logger.log(level, "the certificate of node %s is valid until %s", self._node_id, ends)
         return ends.timestamp()
@@ -199,10 +201,10 @@ def _parsed(pem: bytes) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(pem)
     except ValueError as error:
-        raise Unfit(str(error)) from error
+        raise InvalidCertificate(str(error)) from error
 
 
-def _server_configuration(loaded: Loaded) -> grpc.ServerCertificateConfiguration:
+def _server_configuration(loaded: TlsContexts) -> grpc.ServerCertificateConfiguration:
     return grpc.ssl_server_certificate_configuration(
         [(loaded.key, loaded.certificate)], root_certificates=loaded.authority
     )

@@ -66,11 +66,11 @@ class ResponseSlot:
 class ResponseBudget:
     """The responses of one node. Used on the event loop."""
 
-    def __init__(self, write_timeout_s: float, cut: Callable[[str], None]) -> None:
-        """`cut` ends the connection of a peer, such as ipv4:127.0.0.1:50000; called in a thread."""
+    def __init__(self, write_timeout_s: float, disconnect: Callable[[str], None]) -> None:
+        """`disconnect` ends the connection of a peer, such as ipv4:127.0.0.1:50000; called in a thread."""
         self.write_timeout_s = write_timeout_s
         self.held_bytes = 0
-        self._cut = cut
+        self._disconnect = disconnect
         self._slots: dict[ResponseSlot, None] = {}  # the oldest first
         self._released = Signal()
 
@@ -138,5 +138,5 @@ class ResponseBudget:
                 slot.is_cut = True
                 logger.warning("disconnecting %s: it is not reading its responses", slot.peer)
                 # Looking through all descriptors takes milliseconds: not on the loop.
-                asyncio.get_running_loop().run_in_executor(None, self._cut, slot.peer)
+                asyncio.get_running_loop().run_in_executor(None, self._disconnect, slot.peer)
                 return

@@ -12,7 +12,7 @@ from grpc_health.v1 import health_pb2
 
 from quorumlog.node.config.parse import Address
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.node import Front
+from quorumlog.node.node import Listener
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.proposals import run_alone
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -82,7 +82,7 @@ class LocalCall:
 
 
 class LocalFront:
-    """Passes in-process calls to the node, as its Entrance and Front. Used on one event loop.
+    """Passes in-process calls to the node, as its ListenerProvider and Listener. Used on one event loop.
 
     - Calls are accepted between `serve` and `stop`, until `fail`, which completes `failure`.
     """
@@ -101,17 +101,17 @@ class LocalFront:
 
     # The node's side
 
-    def fronts(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> Sequence[Front]:
+    def listeners(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> Sequence[Listener]:
         """See node.Entrance."""
         self._raft_group = raft_group
         self._runner = services.runner
         return (self,)
 
     async def start(self) -> None:
-        """See node.Front."""
+        """See node.Listener."""
 
     async def serve(self) -> None:
-        """See node.Front."""
+        """See node.Listener."""
         if not self.failure.done():
             self._refusal = None
 
@@ -131,10 +131,10 @@ class LocalFront:
         await asyncio.gather(*(dismiss(group.group_id, list(group.members)) for group in groups))
 
     def drain(self) -> None:
-        """See node.Front."""
+        """See node.Listener."""
 
     async def stop(self, grace_s: float) -> None:
-        """See node.Front."""
+        """See node.Listener."""
         self._refusal = self._refusal or Refusal(Reason.SHUTTING_DOWN, "the log is closed")
         loop = asyncio.get_running_loop()
         until_s = loop.time() + grace_s

@@ -20,7 +20,7 @@ from unittest.mock import patch
 from bench.aged_cluster import SETTINGS, aged_cluster
 from quorumlog.node.assembly import assemble
 from quorumlog.node.config import node_config
-from quorumlog.node.http.front import HttpFront
+from quorumlog.node.http.listener import HttpListener
 from quorumlog.storage.files import OsFile
 from tests.aged.requests import requests
 
@@ -96,7 +96,7 @@ async def costs_of(node, addresses, times_ms):
         if duty is not cleaner:  # it would react to the requests below
             duties._tasks.append(asyncio.create_task(duty.lead()))
             await measure(f"duty {type(duty).__name__}", partial(asyncio.sleep, DUTY_S))
-    routes = next(each for each in node._parts.fronts if isinstance(each, HttpFront))._handlers
+    routes = next(each for each in node._parts.listeners if isinstance(each, HttpListener))._handlers
     for name, request in requests(addresses, routes, times_ms).items():
         await measure(name, partial(asyncio.to_thread, request))
     return costs

@@ -48,7 +48,7 @@ class World:
             Method.PRODUCE_STREAM: self.talk,
         }
         services: Any = SimpleNamespace(runner=runner_of(handlers, ("n1", "in-process:1")))
-        self.front.fronts(SimpleNamespace(consensus=None), services, SimpleNamespace())  # type: ignore[arg-type]
+        self.front.listeners(SimpleNamespace(consensus=None), services, SimpleNamespace())  # type: ignore[arg-type]
 
     async def list(self, raw: bytes, call: Call) -> bytes:
         return service_pb2.ListTopicsResponse(token=b"7").SerializeToString()

@@ -15,7 +15,7 @@ import quorumlog.node
 from quorumlog.node.kafka.codec import errors
 from quorumlog.node.kafka.codec.reader import ELEMENTS_MAX
 from quorumlog.node.kafka.connection import FRAME_BYTES_MAX
-from quorumlog.node.kafka.front import HELD_BYTES_MAX
+from quorumlog.node.kafka.listener import HELD_BYTES_MAX
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.proto.reason import Reason
 from tests.kafka.wire import (

@@ -17,7 +17,7 @@ from grpc_reflection.v1alpha import reflection_pb2
 from quorumlog.client import AsyncClient, InvalidRequest, PermissionDenied, UnknownTopic
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.grpc.credentials import credentials
-from quorumlog.node.grpc.guard import Guard
+from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.peers.forwarding import CALLER
 from quorumlog.node.security import grants as grants_module
 from quorumlog.node.security.access import PERMISSIONS
@@ -142,8 +142,8 @@ class EveryMethod:
 
     def __init__(self, authority: TestAuthority, grants: Grants, members: set[str]) -> None:
         self.ran: list[str] = []
-        self.guard = Guard("test", grants, members.__contains__)
-        self._server = grpc.aio.server(interceptors=[self.guard], options=[("grpc.so_reuseport", 0)])
+        self.interceptor = AuthInterceptor("test", grants, members.__contains__)
+        self._server = grpc.aio.server(interceptors=[self.interceptor], options=[("grpc.so_reuseport", 0)])
         self._server.add_generic_rpc_handlers([self])
         credentials = authority.certificates("n1").server_credentials()
         self.address = f"127.0.0.1:{self._server.add_secure_port('127.0.0.1:0', credentials)}"
@@ -246,7 +246,7 @@ async def test_a_method_without_a_permission_is_denied_and_one_that_is_not_there
     code = await everything.call(admin, "/quorumlog.v1.Cluster/AddMember")
     assert code is grpc.StatusCode.PERMISSION_DENIED
     assert await everything.call(admin, "/no/such") is grpc.StatusCode.UNIMPLEMENTED
-    assert "/no/such" not in everything.guard._guarded
+    assert "/no/such" not in everything.interceptor._wrapped
 
 
 async def test_only_a_member_speaks_for_others(everything: EveryMethod, authority: TestAuthority) -> None:
@@ -274,7 +274,7 @@ async def test_a_certificate_without_an_identity_is_unauthenticated(
     everything: EveryMethod, authority: TestAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Row 59."""
-    monkeypatch.setattr(everything.guard._identifier, "_cluster", "another")
+    monkeypatch.setattr(everything.interceptor._certificate_parser, "_cluster", "another")
     for method in ("/quorumlog.v1.Cluster/Status", "/grpc.health.v1.Health/Check"):
         code = await everything.call(authority.client("admin"), method)
         assert code is grpc.StatusCode.UNAUTHENTICATED

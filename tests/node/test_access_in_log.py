@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from quorumlog.client import AsyncClient, InvalidRequest, PermissionDenied
 from quorumlog.client.base.access import Grant, Rights
 from quorumlog.node.config.grants import EVERYTHING, pattern
-from quorumlog.node.http.viewers import UNKNOWN, Viewers
+from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, Viewers
 from quorumlog.node.logs import audit as audit_module
 from quorumlog.node.logs.audit import audit, write_audit_to
 from quorumlog.node.raft_group.refusal import Refusal
@@ -105,7 +105,7 @@ async def test_a_node_that_does_not_know_the_log_s_grants_yet_serves_no_one(
     with pytest.raises(Refusal, match="has not loaded the grants yet"):
         grants.of(Identity("ops"))
     viewers = Viewers("test", grants, tls=True)
-    assert viewers.of("GET /metrics", certificate_of(authority, "ops"), "peer") is UNKNOWN
+    assert viewers.of("GET /metrics", certificate_of(authority, "ops"), "peer") is UNAUTHENTICATED_CALLER
     monkeypatch.undo()
     assert grants.of(Identity("ops")) == (EVERYTHING,)
     monkeypatch.setattr(node.engine, "leader_id", None)

@@ -62,7 +62,7 @@ async def node(start_node: StartNode, authority: TestAuthority) -> LocalNode:
 
 
 async def write(node: LocalNode) -> None:
-    (topic,) = (each for each in node.node._parts.fronts if isinstance(each, audit_topic.AuditTopic))
+    (topic,) = (each for each in node.node._parts.listeners if isinstance(each, audit_topic.AuditTopic))
     await topic.write()
 
 

@@ -12,7 +12,7 @@ from quorumlog.node.http import topic_sizes
 from quorumlog.node.http.history.events import EVENTS_MAX, Events
 from quorumlog.node.http.history.history import History
 from quorumlog.node.http.history.series import POINTS, SERIES_MAX, SeriesSet
-from quorumlog.node.http.history.topic_watch import TopicWatch
+from quorumlog.node.http.history.topic_watch import TopicSampler
 from quorumlog.raft.base.status import PeerState
 from tests.node.conftest import StartNode
 from tests.node.test_compaction import send, until
@@ -52,7 +52,7 @@ async def test_rates_and_lags_are_charted(node: LocalNode, monkeypatch: pytest.M
     assert (await ask(node, "/topics/orders"))["rates"]["records_in"] == 2
     await node.fetch("orders", 100)
     await sample(15)
-    monkeypatch.delattr(TopicWatch, "_read")  # an idle node visits no topic
+    monkeypatch.delattr(TopicSampler, "_read")  # an idle node visits no topic
     await sample(20)
     series = (await ask(node, "/history"))["series"]
     assert (series["records_in"], series["records_out"]) == ([0, 2, 0, 0], [0, 0, 1, 0])

@@ -121,7 +121,7 @@ async def test_the_loop_runs_within_a_batch(node: LocalNode, monkeypatch: pytest
     await node.produce(batch_of("users", [b"hay"] * 5))
     group = node.raft_group
     under_way = scan.Scan(group.executor, RecordFilter({}), 100, lambda *_: {})
-    walks = [walk.Walk(group, group.reader.place("users", 0), 0, backwards=False)]
+    walks = [walk.PartitionCursor(group, group.reader.place("users", 0), 0, backwards=False)]
     task, seen = asyncio.ensure_future(under_way.run(walks)), set()
     while not task.done():
         seen.add(under_way.scanned)

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import pytest
 
-from quorumlog.node.grpc.listener import cut_connection
+from quorumlog.node.grpc.listener import close_connection
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service import response_budget as module
 from quorumlog.node.service.response_budget import ResponseBudget
@@ -187,12 +187,12 @@ def test_exactly_one_connection_is_cut() -> None:
         clients = [socket.create_connection(("127.0.0.1", port)) for _ in range(3)]
         servers = [listening.accept()[0] for _ in clients]
         own = clients[1].getsockname()[1]
-        cut_connection(f"ipv4:127.0.0.1:{own}", port + 1)  # another port of this process
-        cut_connection("unix:/tmp/x", port)
-        cut_connection("nonsense", port)
+        close_connection(f"ipv4:127.0.0.1:{own}", port + 1)  # another port of this process
+        close_connection("unix:/tmp/x", port)
+        close_connection("nonsense", port)
         for each in servers:
             each.sendall(b"x")
-        cut_connection(f"ipv4:127.0.0.1:{own}", port)
+        close_connection(f"ipv4:127.0.0.1:{own}", port)
         with pytest.raises(OSError, match=r"pipe|reset"):
             servers[1].sendall(b"x")
         assert [client.recv(10) for client in clients] == [b"x"] * 3

@@ -27,7 +27,7 @@ from quorumlog.node import sockets
 from quorumlog.node.config.node_config import ConfigError
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security import logins as logins_module
-from quorumlog.node.security.attempts import OF_ADDRESS, OF_USER, Attempts
+from quorumlog.node.security.attempts import OF_ADDRESS, OF_USER, LoginRateLimiter
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.logins import Logins
 from quorumlog.proto import entry_pb2, service_pb2_grpc
@@ -117,7 +117,7 @@ async def code_of(opened: grpc.aio.Channel, method: str, metadata: Any = ()) -> 
 
 async def outcome(logins: Logins, user: str, password: str, peer: str = PEER) -> str:
     try:
-        return (await logins.sign_in(basic(user, password), peer)).identity.name
+        return (await logins.authenticate(basic(user, password), peer)).identity.name
     except Refusal as refusal:
         return f"{refusal.refused.reason}: {refusal.refused.message}"
 
@@ -323,7 +323,7 @@ def test_other_names_ports_and_addresses_of_a_machine_give_no_more_guesses(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("quorumlog.node.security.attempts.REMEMBERED_MAX", 300)
-    attempts = Attempts()
+    attempts = LoginRateLimiter()
     made = [attempts.begin(f"ipv6:%5B2001:db8::{n}%5D:{n}", f"user{n}", 1e6) for n in range(500)]
     assert sum(made) == OF_ADDRESS.burst
     for number in range(300):

@@ -43,7 +43,7 @@ METHODS: Final = {method.short_name: method for method in Method}
 
 
 class SimulatedCall:
-    """The node's side of a call: what its services ask of a front."""
+    """The node's side of a call: what its services ask of a listener."""
 
     caller: Final = ANYONE
 

@@ -20,12 +20,12 @@ from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import NodeDirectory
 from quorumlog.node.config.node_config import Config, Given, build
 from quorumlog.node.config.parse import Address
-from quorumlog.node.grpc.front import GrpcFront
-from quorumlog.node.http.front import HttpFront
+from quorumlog.node.grpc.front import GrpcListener
+from quorumlog.node.http.listener import HttpListener
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.node import Node
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.wire.front import WireFront
+from quorumlog.node.wire.listener import WireListener
 from quorumlog.proto import batch_pb2, service_pb2, service_pb2_grpc
 from quorumlog.proto.batch import encode_values
 from quorumlog.raft.consensus import Consensus
@@ -89,19 +89,19 @@ class LocalNode:
         return self.node._parts.raft_group
 
     @property
-    def grpc(self) -> GrpcFront:
-        """The front that the stubs call."""
-        return next(front for front in self.node._parts.fronts if isinstance(front, GrpcFront))
+    def grpc(self) -> GrpcListener:
+        """The listener that the stubs call."""
+        return next(listener for listener in self.node._parts.listeners if isinstance(listener, GrpcListener))
 
     @property
-    def http(self) -> HttpFront:
-        """The front of the status page."""
-        return next(front for front in self.node._parts.fronts if isinstance(front, HttpFront))
+    def http(self) -> HttpListener:
+        """The listener of the status page."""
+        return next(listener for listener in self.node._parts.listeners if isinstance(listener, HttpListener))
 
     @property
-    def wire(self) -> WireFront:
-        """The front of the fast wire."""
-        return next(front for front in self.node._parts.fronts if isinstance(front, WireFront))
+    def wire(self) -> WireListener:
+        """The listener of the fast wire."""
+        return next(listener for listener in self.node._parts.listeners if isinstance(listener, WireListener))
 
     def channel_as(self, tls: Tls | None) -> grpc.aio.Channel:
         """A channel of a client that shows this."""

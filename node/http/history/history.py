@@ -11,9 +11,9 @@ from typing import Any
 
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
-from quorumlog.node.http.history.node_watch import NodeWatch
+from quorumlog.node.http.history.node_watch import NodeSampler
 from quorumlog.node.http.history.series import POINTS, STEP_S, Columns, Series, SeriesSet
-from quorumlog.node.http.history.topic_watch import STILL, AskPeers, PeerWatch, Rates, TopicWatch
+from quorumlog.node.http.history.topic_watch import ZERO_RATES, AskPeers, PeerSampler, Rates, TopicSampler
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import LEVEL_3_GROUPS
 from quorumlog.node.machine.machine import LogMachine
@@ -33,9 +33,9 @@ class History:
         self.node_id = raft_group.consensus.node_id
         self.events.add("member", f"{self.node_id} started")
         self._machine = raft_group.machine
-        self._node = NodeWatch(raft_group.consensus, cleaner, self.events)
-        self.peers = PeerWatch(raft_group.machine.topics, ask_peers)
-        self._topics = TopicWatch(raft_group, self.peers, self.events)
+        self._node = NodeSampler(raft_group.consensus, cleaner, self.events)
+        self.peers = PeerSampler(raft_group.machine.topics, ask_peers)
+        self._topics = TopicSampler(raft_group, self.peers, self.events)
         self._times_s = deque[float](maxlen=POINTS)  # by the monotonic clock
         self._traffic = Series(Rates._fields)
         self._by_topic = SeriesSet(Rates._fields)
@@ -63,13 +63,13 @@ class History:
         rates = self._topics.rates
         self._node.sample(self._archive_bytes)
         self._times_s.append(now_s)
-        self._traffic.add([sum(column) for column in zip(STILL, *rates.values(), strict=True)])
+        self._traffic.add([sum(column) for column in zip(ZERO_RATES, *rates.values(), strict=True)])
         self._by_topic.add(rates)
         self._by_group.add(self._lags)
 
     def rates(self, topic_id: int) -> Rates:
         """Return a topic's latest rates."""
-        return self._topics.rates.get(topic_id, STILL)
+        return self._topics.rates.get(topic_id, ZERO_RATES)
 
     def of_node(self, *, with_traffic: bool) -> dict[str, Any]:
         """Return the node's series; `with_traffic`: also the sums over all topics."""

@@ -1,4 +1,4 @@
-"""NodeWatch: turns changes of this node's view of the cluster into events, and its counters into a series."""
+"""Turns changes in this node's view of the cluster into events, and its counters into a series."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorumlog.raft.base.status import Role
 from quorumlog.raft.consensus import Consensus
 
 
-class NodeWatch:
+class NodeSampler:
     """Hears of elections and alarms at once; finds all other changes at the next sample."""
 
     def __init__(self, consensus: Consensus, cleaner: CleanerStats, events: Events) -> None:

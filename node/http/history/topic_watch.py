@@ -1,4 +1,4 @@
-"""TopicWatch: the rates of all topics, and their events, from the differences between two samples."""
+"""TopicSampler: the rates of all topics, and their events, from the differences between two samples."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _TRIMS_S: Final = 300.0  # retention trims a busy topic every few seconds: one e
 AskPeers = Callable[[], Awaitable[Mapping[str, service_pb2.Figures]]]
 
 
-class PeerWatch:
+class PeerSampler:
     """Samples the peers' reads and the leader's queue counts.
 
     The counters are by topic id and never decrease: a peer counts from its second consecutive response.
@@ -63,7 +63,7 @@ class Rates(NamedTuple):
     bytes_out: float = 0.0
 
 
-STILL: Final = Rates()
+ZERO_RATES: Final = Rates()
 
 
 class _Reading(NamedTuple):
@@ -73,10 +73,10 @@ class _Reading(NamedTuple):
     archived_ms: int = 0
 
 
-class TopicWatch:
+class TopicSampler:
     """`rates` has the topics with traffic between the last two samples, by id."""
 
-    def __init__(self, raft_group: RaftGroup, peers: PeerWatch, events: Events) -> None:
+    def __init__(self, raft_group: RaftGroup, peers: PeerSampler, events: Events) -> None:
         self.rates: dict[int, Rates] = {}
         self._raft_group = raft_group
         self._machine = raft_group.machine
@@ -109,7 +109,7 @@ class TopicWatch:
                 self._readings[topic.topic_id] = reading
                 if before is None and (compares or topic.created_ms >= self._started_ms):
                     self._events.add("topic", "Created", topic=topic.name)
-                if compares and (rate := self._compare(topic, before, reading, elapsed_s)) != STILL:
+                if compares and (rate := self._compare(topic, before, reading, elapsed_s)) != ZERO_RATES:
                     rates[topic.topic_id] = rate
         self.rates = rates
 

@@ -11,7 +11,7 @@ from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.history.events import KINDS
 from quorumlog.node.http.history.history import History
-from quorumlog.node.http.viewers import UNKNOWN
+from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.rights import sees_all_topics
 
@@ -42,5 +42,5 @@ class HistoryViews:
     async def _whoami(self, request: Request, viewer: Caller) -> Response:
         name = viewer.identity.name if viewer.identity is not None else None
         return JSONResponse(
-            {"client": name, "known": viewer is not UNKNOWN, "node_id": self._history.node_id}
+            {"client": name, "known": viewer is not UNAUTHENTICATED_CALLER, "node_id": self._history.node_id}
         )

@@ -16,7 +16,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final
 
-from quorumlog.node.http.records.record_json import Json, in_brief
+from quorumlog.node.http.records.record_json import Json, record_preview
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
@@ -160,7 +160,7 @@ def _decoded(partition: int, message: bytes, first: int, count: int) -> tuple[li
         offsets = [base + delta for delta in columns.offset_deltas]
         for position, offset in enumerate(offsets):
             if offset >= first and len(records) < count:
-                records.append(in_brief(partition, offset, columns.record(position)))
+                records.append(record_preview(partition, offset, columns.record(position)))
                 behind = offset + 1
         if behind > offsets[-1]:
             behind = base + header.span

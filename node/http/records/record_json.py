@@ -23,7 +23,7 @@ _BINARY = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 Json = dict[str, Any]
 
 
-def in_brief(partition: int, offset: int, record: Record) -> Json:
+def record_preview(partition: int, offset: int, record: Record) -> Json:
     """Return the beginnings of key, value and headers."""
     return {
         "partition": partition,
@@ -37,7 +37,7 @@ def in_brief(partition: int, offset: int, record: Record) -> Json:
     }
 
 
-def in_full(partition: int, offset: int, record: Record) -> Json:
+def record_detail(partition: int, offset: int, record: Record) -> Json:
     """Return the bytes themselves, within wide bounds: the viewer chooses how to decode them."""
     return {
         "partition": partition,

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import origin_of
-from quorumlog.node.http.records.walk import Walk, end_of
+from quorumlog.node.http.records.walk import PartitionCursor, end_of
 from quorumlog.node.raft_group.yield_budget import TimedYieldBudget
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchColumns, BatchError, Record, decode_batch
@@ -46,7 +46,7 @@ class Scan:
         self._budget = TimedYieldBudget()
         self._until = 0.0
 
-    async def run(self, walks: Sequence[Walk]) -> None:
+    async def run(self, walks: Sequence[PartitionCursor]) -> None:
         """Search, and move the walks: at least a little, however slow the node is. Raises as Reader does."""
         turns: list[tuple[int, int]] = []
 
@@ -70,7 +70,7 @@ class Scan:
     def _is_over(self) -> bool:
         return len(self.records) >= self._limit or time.monotonic() >= self._until
 
-    async def _search(self, walk: Walk, batch: service_pb2.FetchedBatch) -> None:
+    async def _search(self, walk: PartitionCursor, batch: service_pb2.FetchedBatch) -> None:
         try:
             columns = await self._decode(batch)
         except BatchError:  # a node stores bodies without looking into them

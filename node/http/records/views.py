@@ -13,9 +13,9 @@ from quorumlog.node.http.app import Handler
 from quorumlog.node.http.call import HttpCall
 from quorumlog.node.http.records.live_tail import EVENT_RECORDS, LiveTails
 from quorumlog.node.http.records.record_filter import RecordFilter
-from quorumlog.node.http.records.record_json import in_brief, in_full
+from quorumlog.node.http.records.record_json import record_detail, record_preview
 from quorumlog.node.http.records.scan import Scan
-from quorumlog.node.http.records.walk import Walk
+from quorumlog.node.http.records.walk import PartitionCursor
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Place
 from quorumlog.node.raft_group.refusal import Refusal
@@ -64,10 +64,10 @@ class RecordViews:
         limit = min(query.number(request, "limit") or RECORDS_MAX, RECORDS_MAX)
         positions = await self._positions(request, viewer, places, backwards)
         walks = [
-            Walk(self._raft_group, place, position, backwards=backwards)
+            PartitionCursor(self._raft_group, place, position, backwards=backwards)
             for place, position in zip(places, positions, strict=True)
         ]
-        scan = Scan(self._executor, wanted, limit, in_brief)
+        scan = Scan(self._executor, wanted, limit, record_preview)
         await self._run(viewer, scan, walks)
         left = sum(walk.left for walk in walks)
         numbers = places[0].topic.topic_id, *(walk.position for walk in walks)
@@ -86,8 +86,8 @@ class RecordViews:
         given = request.path_params
         partition, offset = (query.as_number(name, given[name]) for name in ("partition", "offset"))
         place = await self._topics.find_partition(given["topic"], partition, HttpCall(viewer))
-        scan = Scan(self._executor, RecordFilter({}), 1, in_full)
-        await self._run(viewer, scan, [Walk(self._raft_group, place, offset, backwards=False)])
+        scan = Scan(self._executor, RecordFilter({}), 1, record_detail)
+        await self._run(viewer, scan, [PartitionCursor(self._raft_group, place, offset, backwards=False)])
         if not scan.records or scan.records[0]["offset"] != offset:
             problem = f"{place.topic.name}/{partition} has no readable record at offset {offset}"
             raise Refusal(Reason.OFFSET_OUT_OF_RANGE, problem)
@@ -100,7 +100,7 @@ class RecordViews:
         events = self._live_tails.open(places, last, resume, lambda: viewer.require(places[0].topic.name))
         return StreamingResponse(events, media_type="text/event-stream")
 
-    async def _run(self, viewer: Caller, scan: Scan, walks: Sequence[Walk]) -> None:
+    async def _run(self, viewer: Caller, scan: Scan, walks: Sequence[PartitionCursor]) -> None:
         """What a search reads counts against the viewer's quotas, whether it matches or not."""
         owner = viewer.identity.name if viewer.identity is not None else HttpCall.owner
         await self._throttle.allow(owner, ASKING, 1)

@@ -1,4 +1,4 @@
-"""Walk: the batches of one partition, forwards or backwards, a small window at a time."""
+"""PartitionCursor: the batches of one partition, forwards or backwards, a small window at a time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorumlog.proto import service_pb2
 WINDOW_BYTES: Final = 64 * 1024  # a larger batch is a window of its own, and is read only in its turn
 
 
-class Walk:
+class PartitionCursor:
     """`position` is a boundary: forwards the offsets from it on are left, backwards those before it.
 
     The caller moves it past the records of each batch that it takes.

@@ -8,7 +8,7 @@ from typing import Final
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import ADMIN, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.kafka.handlers.items import Confirmed, outcome
+from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
 from quorumlog.node.kafka.handlers.membership import SESSION_MS
 from quorumlog.node.kafka.topic_configs import (
     BATCH_BYTES,
@@ -89,7 +89,7 @@ def _names(resource: Fields) -> Fields:
 
 async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
     """Describe the configs of topics, or of this broker."""
-    confirmed, room = Confirmed(call), _ENTRIES_MAX
+    barrier, room = ReadBarrier(call), _ENTRIES_MAX
 
     async def describe(resource: Fields) -> Fields:
         nonlocal room
@@ -101,7 +101,7 @@ async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
         if room <= 0:
             raise KafkaError(ErrorCode.invalid_request, "the request names too many resources")
         if kind == _TOPIC:
-            await confirmed()
+            await barrier()
             entries = config_entries(configs_of(call.topic(name).settings))
         elif kind == _BROKER and name in ("", str(call.context.brokers.number)):
             entries = _broker_entries(call) if name else []  # "" has the defaults that were set dynamically
@@ -159,7 +159,7 @@ async def _alter(
                 ErrorCode.invalid_request, "only topics can be configured; see `quorumlog cluster config`"
             )
         async with call.context.altering:  # it reads, then writes; clients send these to the leader
-            await Confirmed(call)()
+            await ReadBarrier(call)()
             topic = call.topic(resource["resource_name"])
             settings = changes_for(change(configs_of(topic.settings), resource["configs"]), topic.settings)
             if not request["validate_only"]:

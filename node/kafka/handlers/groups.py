@@ -7,7 +7,7 @@ from typing import Final
 from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.kafka.handlers.items import Confirmed, outcome
+from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
 from quorumlog.node.kafka.handlers.membership import coordinating
 from quorumlog.node.kafka.handlers.operations import group_operations
 from quorumlog.node.machine.group.group import Group
@@ -27,11 +27,11 @@ _CLASSIC: Final = "classic"
 
 async def describe_groups(call: KafkaCall, request: Fields) -> Fields:
     """Describe groups with their members."""
-    confirmed = Confirmed(call)
+    barrier = ReadBarrier(call)
 
     async def describe(name: str) -> Fields:
         keeper = await coordinating(call, name)
-        await confirmed()
+        await barrier()
         group, rebalancer = call.context.raft_group.machine.groups.named(name), keeper.rebalancer(name)
         with_operations = request.get("include_authorized_operations")
         entry = {

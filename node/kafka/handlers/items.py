@@ -42,7 +42,7 @@ async def by_partition(
     return entries
 
 
-class Confirmed:
+class ReadBarrier:
     """Makes the reads of one request linearizable, with one round trip for all its items.
 
     Each item calls it, so it also yields to the event loop during a long request.

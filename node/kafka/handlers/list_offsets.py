@@ -7,7 +7,7 @@ from typing import Final
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.kafka.handlers.items import Confirmed, by_partition
+from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition
 from quorumlog.proto.batch import BatchError
 
 _LATEST, _EARLIEST, _LARGEST_TIMESTAMP, _EARLIEST_LOCAL = -1, -2, -3, -4
@@ -16,10 +16,10 @@ _TIERED: Final = (-5, -6)  # nothing is in remote storage
 
 async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
     """Answer each query; offset and timestamp are -1 if there is no such record."""
-    confirmed, index = Confirmed(call), call.context.time_index
+    barrier, index = ReadBarrier(call), call.context.time_index
 
     async def locate(name: str, query: Fields) -> Fields | None:
-        await confirmed()
+        await barrier()
         place, timestamp = call.place(name, query["partition_index"]), query["timestamp"]
         call.client.positions.forget(place)  # the client is choosing a new one
         if timestamp == _LATEST:

@@ -6,7 +6,7 @@ import struct
 from functools import lru_cache
 from typing import Any, Final
 
-from quorumlog.node.kafka.brokers import View, topic_id_of
+from quorumlog.node.kafka.brokers import ClusterView, topic_id_of
 from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields, fields_of
@@ -89,7 +89,7 @@ async def _named(call: KafkaCall, name: str, creates: bool) -> Topic:
 
 @lru_cache(maxsize=MAX_PARTITIONS // 4)
 def _encoded(
-    kind: Any, name: str, topic_id: bytes, count: int, is_internal: bool, operations: int, view: View
+    kind: Any, name: str, topic_id: bytes, count: int, is_internal: bool, operations: int, view: ClusterView
 ) -> bytes:
     """Return one topic of a Metadata response. Its partitions differ only in their numbers."""
     rest = encode(fields_of(kind)["partitions"].struct, _partition(0, view))[_INDEX.size :]
@@ -103,7 +103,7 @@ def _encoded(
     return encode_around(kind, topic, "partitions", count, partitions)
 
 
-def _partition(number: int, view: View) -> Fields:
+def _partition(number: int, view: ClusterView) -> Fields:
     return {
         "partition_index": number,
         "leader_id": view.leader.node_id,
@@ -113,7 +113,7 @@ def _partition(number: int, view: View) -> Fields:
     }
 
 
-def _cluster(call: KafkaCall, request: Fields, view: View) -> Fields:
+def _cluster(call: KafkaCall, request: Fields, view: ClusterView) -> Fields:
     with_operations = request.get("include_cluster_authorized_operations")
     return {
         "throttle_time": call.throttled_ms,

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.kafka.handlers.items import Confirmed, by_partition, outcome
+from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition, outcome
 from quorumlog.node.kafka.handlers.membership import (
     audit_operator,
     coordinating,
@@ -42,7 +42,7 @@ class _Commit(NamedTuple):
 async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
     """Replicate the valid offsets of a request in one command."""
     commits: dict[tuple[int, int], _Commit] = {}
-    confirmed = Confirmed(call)
+    barrier = ReadBarrier(call)
 
     async def check(name: str, each: Fields) -> None:
         number, offset, metadata = (
@@ -55,7 +55,7 @@ async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
         except Refusal as refusal:
             if not rests_on_state(refusal):
                 raise KafkaError(failure(refusal, PARTITIONS)["error_code"]) from None
-            await confirmed()
+            await barrier()
             place = call.place(name, number)
         if len(metadata.encode()) > MAX_METADATA_BYTES:
             raise KafkaError(ErrorCode.offset_metadata_too_large)
@@ -127,9 +127,9 @@ async def _commit(call: KafkaCall, request: Fields, commits: list[_Commit]) -> N
 
 async def offset_fetch(call: KafkaCall, request: Fields) -> Fields:
     """Return committed offsets; -1 only if it is certain that there is none."""
-    confirmed = Confirmed(call)
+    barrier = ReadBarrier(call)
     groups = [
-        await outcome(_committed(call, each, confirmed), GROUPS, group_id=each["group_id"])
+        await outcome(_committed(call, each, barrier), GROUPS, group_id=each["group_id"])
         for each in request.get("groups", [request])
     ]
     if "groups" in request:
@@ -140,9 +140,9 @@ async def offset_fetch(call: KafkaCall, request: Fields) -> Fields:
     return groups[0]
 
 
-async def _committed(call: KafkaCall, request: Fields, confirmed: Confirmed) -> Fields:
+async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier) -> Fields:
     await coordinating(call, request["group_id"])
-    await confirmed()
+    await barrier()
     machine = call.context.raft_group.machine
     group = machine.groups.named(request["group_id"])
     ownerships = group.topics if group is not None else {}
@@ -184,7 +184,7 @@ async def _delete(call: KafkaCall, request: Fields) -> Fields:
     name = request["group_id"]
     call.caller.admit()
     rebalancer = (await coordinating(call, name)).rebalancer(name)
-    await Confirmed(call)()
+    await ReadBarrier(call)()
     group: Group | None = call.context.raft_group.machine.groups.named(name)
     if group is None:
         raise KafkaError(ErrorCode.group_id_not_found)

@@ -50,7 +50,7 @@ _INT32, _INT64, _PAIR = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(
 _Outcome: TypeAlias = AppendRequest | Committed | Exception  # an AppendRequest: it is yet to be proposed
 
 
-class Production:
+class ProduceHandler:
     """One Produce request. `respond` is called once: with the response, or whether `acks=0` has succeeded."""
 
     def __init__(

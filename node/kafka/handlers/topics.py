@@ -11,7 +11,7 @@ from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import ADMIN, PARTITIONS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.configs import config_entries, given_configs
-from quorumlog.node.kafka.handlers.items import Confirmed, by_partition, outcome
+from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition, outcome
 from quorumlog.node.kafka.topic_configs import changes_for
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.node.raft_group.refusal import Refusal
@@ -29,7 +29,7 @@ pb = service_pb2
 
 async def create_topics(call: KafkaCall, request: Fields) -> Fields:
     """Create topics. Every voter has every partition, whatever replicas a request asks for."""
-    repeated, confirmed = _repeated(request["topics"]), Confirmed(call)
+    repeated, barrier = _repeated(request["topics"]), ReadBarrier(call)
 
     async def create(topic: Fields) -> Fields:
         await yield_now()
@@ -47,7 +47,7 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
             "configs": config_entries(configs),
         }
         if request["validate_only"]:
-            await confirmed()
+            await barrier()
             check_creation(creation)
             if refused := call.context.raft_group.machine.topics.check_creation(0, name, creation.partitions):
                 raise Refusal.of(refused)
@@ -98,10 +98,10 @@ def _check_once(name: str, repeated: set[str]) -> None:
 
 async def delete_topics(call: KafkaCall, request: Fields) -> Fields:
     """Delete topics, by name or by id."""
-    confirmed, brokers = Confirmed(call), call.context.brokers
+    barrier, brokers = ReadBarrier(call), call.context.brokers
 
     async def delete(name: str | None, topic_id: bytes | None) -> Fields:
-        await confirmed()
+        await barrier()
         if name is None:
             if (found := brokers.topic_with_id(topic_id or bytes(16))) is None:
                 raise KafkaError(ErrorCode.unknown_topic_id)
@@ -122,10 +122,10 @@ async def delete_topics(call: KafkaCall, request: Fields) -> Fields:
 
 async def create_partitions(call: KafkaCall, request: Fields) -> Fields:
     """Add partitions: as in Kafka also to a compacted topic, but not to one with key guards."""
-    repeated, confirmed = _repeated(request["topics"]), Confirmed(call)
+    repeated, barrier = _repeated(request["topics"]), ReadBarrier(call)
 
     async def grow(given: Fields) -> None:
-        await confirmed()
+        await barrier()
         topic, count = call.topic(given["name"]), given["count"]
         _check_once(topic.name, repeated)
         _check_count(count, len(topic.partitions) + 1)
@@ -148,10 +148,10 @@ async def create_partitions(call: KafkaCall, request: Fields) -> Fields:
 
 async def delete_records(call: KafkaCall, request: Fields) -> Fields:
     """Move the starts of partitions."""
-    confirmed = Confirmed(call)
+    barrier = ReadBarrier(call)
 
     async def trim(name: str, given: Fields) -> Fields:
-        await confirmed()
+        await barrier()
         place = call.place(name, given["partition_index"])
         offset = place.partition.next_offset if given["offset"] == _END else given["offset"]
         if not 0 <= offset <= place.partition.next_offset:

@@ -1,4 +1,4 @@
-"""KafkaFront: the ports of the Kafka listener, with the limits on all its connections together."""
+"""KafkaListener: the ports of the Kafka listener, with the limits on all its connections together."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Final
 
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.kafka.brokers import Brokers
-from quorumlog.node.kafka.call import Context
+from quorumlog.node.kafka.call import ListenerContext
 from quorumlog.node.kafka.connection import KafkaConnection
 from quorumlog.node.kafka.time_index import TimeIndex
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.security.access import Certified
+from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseBudget
@@ -29,7 +29,7 @@ HELD_BYTES_MAX: Final = 128 * MIB  # of large requests that are arriving or wait
 _LOOK_S: Final = 0.02
 
 
-class KafkaFront(TcpListener[KafkaConnection]):
+class KafkaListener(TcpListener[KafkaConnection]):
     """The listener for Kafka clients.
 
     Kafka has no error that tells a client to retry any kind of request. So a request beyond
@@ -48,7 +48,7 @@ class KafkaFront(TcpListener[KafkaConnection]):
     ) -> None:
         assert config.kafka is not None, "this front exists only if it is configured"
         brokers = Brokers(raft_group, config.kafka, unfit_peers)
-        self.context = Context(
+        self.context = ListenerContext(
             config, config.kafka, raft_group, services, budget, brokers, TimeIndex(raft_group)
         )
         super().__init__("kafka", config, grants, certificates)
@@ -73,14 +73,14 @@ class KafkaFront(TcpListener[KafkaConnection]):
         for connection in list(self._connections):
             connection.abort()
 
-    def enter(self, connection: KafkaConnection) -> bool:
+    def register(self, connection: KafkaConnection) -> bool:
         if 0 < (level := self.context.raft_group.machine.feature_level) < KAFKA_LEVEL:
             self._warn(f"the cluster is at feature level {level}; run `quorumlog cluster upgrade`")
             return False
-        return super().enter(connection) and self._is_open
+        return super().register(connection) and self._is_open
 
-    def leave(self, connection: KafkaConnection) -> None:
-        super().leave(connection)
+    def unregister(self, connection: KafkaConnection) -> None:
+        super().unregister(connection)
         self._waiting.pop(connection, None)
         self._held_bytes -= self._held.pop(connection, 0)
 
@@ -104,7 +104,7 @@ class KafkaFront(TcpListener[KafkaConnection]):
             connection.advance()
         self._resumed = None
 
-    def holds(self, connection: KafkaConnection, size: int) -> None:
+    def record_buffered(self, connection: KafkaConnection, size: int) -> None:
         """Record a connection's buffered request bytes. Above HELD_BYTES_MAX, close the oldest holders.
 
         Only bytes that have arrived count, so announcing a large frame blocks no other client.
@@ -119,7 +119,7 @@ class KafkaFront(TcpListener[KafkaConnection]):
             self._warn(f"unfinished requests take more than {HELD_BYTES_MAX // MIB} MiB")
             self._drop(next(iter(self._held)))
 
-    def caller(self, method: str, proof: Certified | bytes | None, peer: str) -> Caller:
+    def caller(self, method: str, proof: Principal | bytes | None, peer: str) -> Caller:
         """Return the caller. Handlers check its grants, because Kafka reports errors per topic or group."""
         if (access := self._access(method, proof, peer)) is None:
             return ANYONE

@@ -1,4 +1,4 @@
-"""HttpFront: probes, metrics, status and page. Imported only if `http.listen` is set: it costs memory."""
+"""HttpListener: probes, metrics, status and page. Imported only if `http.listen` is set: it costs memory."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ from quorumlog.node.security.tls import Certificates
 from quorumlog.node.service.runner import Calls
 from quorumlog.node.service.services import Services
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.http.front")  # operators filter by this name
 
 # Every response here takes a fraction of a second; live tails end at once.
 _GRACE_S = 1.0
 
 
-class HttpFront:
+class HttpListener:
     """See the module, and node.Front."""
 
     def __init__(

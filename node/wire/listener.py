@@ -1,4 +1,4 @@
-"""WireFront: the port of the fast wire, with the limits on all its connections together."""
+"""WireListener: the port of the fast wire, with the limits on all its connections together."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from quorumlog.node.config.node_config import Config, Endpoint
 from quorumlog.node.peers.status import Statuses
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.security.access import Certified
+from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseBudget
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _FLUSH_S: Final = 0.2  # to send the last frames of streams
 
 
-class WireFront(TcpListener[NodeConnection]):
+class WireListener(TcpListener[NodeConnection]):
     """The listener of the fast wire. Calls beyond `limits.concurrent_calls` are refused with BUSY."""
 
     def __init__(
@@ -72,14 +72,14 @@ class WireFront(TcpListener[NodeConnection]):
             limit = self._limits.concurrent_calls
             raise Refusal(Reason.BUSY, f"the node has reached limits.concurrent_calls ({limit}); retry later")
 
-    async def sign_in(self, connection: NodeConnection, authorization: str) -> Certified:
+    async def authenticate(self, connection: NodeConnection, authorization: str) -> Principal:
         """Authenticate a connection that has no certificate, and return its user. Raises Refusal."""
         assert self.logins is not None, "TLS demands a certificate otherwise"
-        user = await self.logins.sign_in(authorization, connection.peer)
-        self.signed_in(connection)
+        user = await self.logins.authenticate(authorization, connection.peer)
+        self.mark_authenticated(connection)
         return user
 
-    def caller(self, method: str, proof: Certified | bytes | None, peer: str) -> Caller:
+    def caller(self, method: str, proof: Principal | bytes | None, peer: str) -> Caller:
         """Return the caller if it may call the method. Raises Refusal."""
         if (access := self._access(method, proof, peer)) is None:
             return ANYONE

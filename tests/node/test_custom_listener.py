@@ -1,4 +1,4 @@
-"""Services need no transport: a third front of a few lines serves them, and imports node/service alone.
+"""Services need no transport: a third listener of a few lines serves them, and imports node/service alone.
 
 Its callers send a line of JSON over a socket, [method, request], and get one back for each response: ["ok",
 ...] or ["refused", reason, message].
@@ -21,7 +21,7 @@ from quorumlog.node.service.services import Services
 from quorumlog.proto import service_pb2
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
 
-# The front -------------------------------------------------------------------------------------
+# The listener ----------------------------------------------------------------------------------
 
 
 class LineCall:
@@ -102,7 +102,7 @@ class Caller:
 
 @pytest.fixture
 async def caller(node: LocalNode) -> AsyncIterator[Caller]:
-    """A caller of the third front; the topic orders exists."""
+    """A caller of the third listener; the topic orders exists."""
     await node.create("orders")
     services = node.node.services
     server = await asyncio.start_server(lambda *ends: serve(services, *ends), "127.0.0.1", 0)
@@ -116,7 +116,7 @@ def produce(topic: str = "orders") -> service_pb2.ProduceRequest:
     return service_pb2.ProduceRequest(batches=[batch_of(topic, [b"a", b"b"])])
 
 
-async def test_a_third_front_produces_and_fetches(caller: Caller) -> None:
+async def test_a_third_listener_produces_and_fetches(caller: Caller) -> None:
     word, response = await caller.ask("Log/Produce", produce())
     assert word == "ok"
     assert service_pb2.ProduceResponse.FromString(bytes.fromhex(response)).results[0].base_offset == 0
@@ -125,13 +125,13 @@ async def test_a_third_front_produces_and_fetches(caller: Caller) -> None:
     assert service_pb2.FetchResponse.FromString(bytes.fromhex(response)).high_watermark == 2
 
 
-async def test_a_third_front_is_refused(caller: Caller) -> None:
+async def test_a_third_listener_is_refused(caller: Caller) -> None:
     word, reason, message = await caller.ask("Log/Produce", produce("nowhere"))
     assert (word, reason) == ("refused", "UNKNOWN_TOPIC")
     assert "nowhere" in message
 
 
-async def test_a_third_front_streams_both_ways(caller: Caller) -> None:
+async def test_a_third_listener_streams_both_ways(caller: Caller) -> None:
     caller.writer.write(b'["/quorumlog.v1.Log/ProduceStream", ""]\n')
     for _ in range(2):
         caller.writer.write(produce().SerializeToString().hex().encode() + b"\n")
@@ -146,8 +146,8 @@ async def test_a_third_front_streams_both_ways(caller: Caller) -> None:
     assert len(service_pb2.FetchResponse.FromString(bytes.fromhex(response)).batches) == 2
 
 
-def test_the_front_imports_the_services_alone() -> None:
-    """What else of a node it needed would be missing in every front to come."""
+def test_the_listener_imports_the_services_alone() -> None:
+    """What else of a node it needed would be missing in every listener to come."""
     own = ast.parse(inspect.getsource(inspect.getmodule(serve)))  # type: ignore[arg-type]
     modules = {node.module for node in ast.walk(own) if isinstance(node, ast.ImportFrom) and node.module}
     of_a_node = {module for module in modules if module.startswith("quorumlog.node")}

@@ -1,4 +1,4 @@
-"""Guard: an interceptor in front of every method of every service, when TLS is on.
+"""AuthInterceptor: an interceptor in front of every method of every service, when TLS is on.
 
 It identifies the caller. A member of the cluster may name another client (`x-caller-bin`) when it forwards a
 request; from anyone else that is an attempt to act as another client, and denied.
@@ -36,45 +36,47 @@ def current_access() -> Access | None:
     return _current.get()
 
 
-class Guard(grpc.aio.ServerInterceptor):
+class AuthInterceptor(grpc.aio.ServerInterceptor):
     """See the module."""
 
     def __init__(self, cluster: str, grants: Grants, is_member: Callable[[str], bool]) -> None:
         """`is_member`: returns True if a node is a member of the cluster now."""
-        from quorumlog.node.security.certified import Identifier  # here: a node without TLS does without
+        from quorumlog.node.security.certified import (
+            CertificateParser,  # here: a node without TLS does without
+        )
 
-        self._identifier = Identifier(cluster)
+        self._certificate_parser = CertificateParser(cluster)
         self._grants = grants
         self._is_member = is_member
-        self._guarded: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
+        self._wrapped: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
 
     async def intercept_service(
         self, continuation: Continuation, handler_call_details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """See ServerInterceptor. A handler is wrapped once; there is one per method."""
         method = handler_call_details.method
-        guarded = self._guarded.get(method)
-        if guarded is None:
+        wrapped_handler = self._wrapped.get(method)
+        if wrapped_handler is None:
             handler = await continuation(handler_call_details)
             if handler is None:
                 return None  # gRPC responds UNIMPLEMENTED; the guard remembers no names that strangers invent
-            guarded = self._guarded[method] = self._wrap(method, handler)
-        return guarded
+            wrapped_handler = self._wrapped[method] = self._wrap(method, handler)
+        return wrapped_handler
 
     def access(self, method: str, context: Any) -> Access:
         """Check the call by its method; return its rights. Raises Refusal."""
         peer, pem = context.peer(), next(iter(context.auth_context().get("x509_pem_cert", ())), b"")
-        certified = self._identifier.certified(pem, peer)
+        principal = self._certificate_parser.principal(pem, peer)
         claimed = next((value for key, value in context.invocation_metadata() or () if key == CALLER), None)
         if claimed is None:
             forwarded = None
-        elif certified.identity.is_node and self._is_member(certified.identity.name):
+        elif principal.identity.is_node and self._is_member(principal.identity.name):
             forwarded = decode_caller(claimed)
         else:
-            Access(method, certified, peer, self._grants, None).deny(
+            Access(method, principal, peer, self._grants, None).deny(
                 "only cluster members may forward calls for clients"
             )
-        access = Access(method, certified, peer, self._grants, forwarded)
+        access = Access(method, principal, peer, self._grants, forwarded)
         access.admit()
         return access
 
