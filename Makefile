@@ -99,25 +99,24 @@ test-python:
 
 # The same under each other interpreter on this machine.
 test-pythons:
-	@for python in $(PYTHONS); do PYTHON=$$python tools/test_python.sh --if-there || exit 1; done
+	@for python in $(PYTHONS); do PYTHON=$$python tools/test_python.sh --if-there $(PYTEST_ARGS) || exit 1; done
 
 # The portable tests, with the features of Linux turned off: see tests/support/plain_posix.
 test-plain: setup
 	@PYTHONPATH=tests/support/plain_posix $(BIN)/python -m pytest -q $(PARALLEL) \
 		tests/client tests/embedded tests/testing \
-		$(addprefix tests/storage/test_,files.py parts.py deleted.py threads.py platform.py)
+		$(addprefix tests/storage/test_,files.py parts.py deleted.py threads.py platform.py) $(PYTEST_ARGS)
 
 # Faults that operators meet, until each alert has fired and cleared in a real Prometheus and Alertmanager.
 operate: setup
 	@$(BIN)/python -m pytest -m operate $(PYTEST_ARGS)
 # docs/how-to/hosts.md as printed, on containers with systemd and sshd.
 test-hosts: setup
-	@QUORUMLOG_TEST_HOSTS=1 $(BIN)/python -m pytest tests/cluster/test_hosts.py
+	@$(PYTEST) --opt-in tests/cluster/test_hosts.py $(PYTEST_ARGS)
 
 # The chart and docs/how-to/kubernetes.md on a real Kubernetes of one host; docs/testing.md says what it needs.
 test-kubernetes: setup
-	@QUORUMLOG_TEST_KUBERNETES=1 PATH="$(CURDIR)/.venv-kubernetes/bin:$$PATH" \
-		$(BIN)/python -m pytest tests/cluster/test_kubernetes.py
+	@PATH="$(CURDIR)/.venv-kubernetes/bin:$$PATH" $(PYTEST) --opt-in tests/cluster/test_kubernetes.py $(PYTEST_ARGS)
 
 # Random faults in a cluster under load, from a seed; the last line is JSON. KILLS=30 measures failover instead.
 chaos: setup
@@ -216,12 +215,12 @@ monitoring: setup
 
 # docs/how-to/languages.md as printed. A language whose tools are missing is skipped.
 test-languages: setup
-	@QUORUMLOG_TEST_LANGUAGES=1 $(BIN)/python -m pytest tests/cluster/test_languages.py $(PYTEST_ARGS)
+	@$(PYTEST) --opt-in tests/cluster/test_languages.py $(PYTEST_ARGS)
 
 # Other people's Kafka clients and tests, which are downloaded into build/; docs/testing.md says what they need.
 .PHONY: test-kafka-suites
 test-kafka-suites: setup
-	@QUORUMLOG_TEST_KAFKA_SUITES=1 $(BIN)/python -m pytest tests/kafka/suites $(PYTEST_ARGS)
+	@$(PYTEST) --opt-in tests/kafka/suites $(PYTEST_ARGS)
 
 .venv-release/.installed: tools/release/requirements.txt
 	@$(PYTHON) tools/make_venv.py $(@D)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -19,13 +18,12 @@ from quorumlog.client.base.log_relay import log_relay
 from quorumlog.proto.invariants import enforce
 from tests.support.compose import build_image, compose_command
 from tests.support.nodes import NodeCluster
-from tests.tiers import pytest_addoption, pytest_collection_modifyitems  # noqa: F401 - hooks
+
+pytest_plugins = ["tests.skips", "tests.tiers"]
 
 # Speed is not asserted: a busy machine is slow at times, and bench/ measures. A failure shall be repeatable.
 settings.register_profile("quorumlog", deadline=None, print_blob=True)
 settings.load_profile("quorumlog")
-
-REQUIRE_DOCKER = "QUORUMLOG_REQUIRE_DOCKER"
 
 StartCluster = Callable[..., NodeCluster]
 
@@ -110,28 +108,22 @@ def cluster(start_cluster: StartCluster) -> NodeCluster:
 
 @pytest.fixture(scope="session")
 def docker_engine() -> Iterator[docker.DockerClient]:
-    """A client of the Docker engine; skips if there is none, or fails if one is required."""
+    """A client of the Docker engine; skips if there is none."""
     try:
         engine = docker.from_env()
         engine.ping()
     except DockerException as error:
-        problem = f"no Docker engine answers: {error}"
-        if os.environ.get(REQUIRE_DOCKER) == "1":
-            pytest.fail(f"{problem} ({REQUIRE_DOCKER}=1 asks for one)")
-        pytest.skip(problem)
+        pytest.skip(f"no Docker engine answers: {error}")
     yield engine
     engine.close()
 
 
 @pytest.fixture(scope="session")
 def compose() -> list[str]:
-    """How compose is called on this machine; skips if it is missing, or fails if it is required."""
+    """How compose is called on this machine; skips if it is missing."""
     found = compose_command()
     if found is None:
-        problem = "neither `docker compose` nor docker-compose is installed"
-        if os.environ.get(REQUIRE_DOCKER) == "1":
-            pytest.fail(f"{problem} ({REQUIRE_DOCKER}=1 asks for one)")
-        pytest.skip(problem)
+        pytest.skip("neither `docker compose` nor docker-compose is installed")
     return found
 
 

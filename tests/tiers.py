@@ -1,9 +1,10 @@
-"""The test tiers, as a pytest plugin. Without `--tier`, pytest runs every test.
+"""The test tiers, as a pytest plugin. Without `--tier`, pytest runs both.
 
     quick         `make test`: needs only Python, make and git, and takes at most five minutes
     integration   `make test-integration`: the rest of what CI runs
 
 Neither tier has the tests marked `slow`, except for every Nth case of those marked `slow(sample=N)`.
+Tests marked `opt_in` have make targets of their own, and are deselected without `--opt-in`.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ _INTEGRATION_FIXTURES = {"browser", "bucket", "docker_engine", "postgres"}
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=("quick", "integration"), help="run the tests of one tier")
     parser.addoption("--clusters", choices=("only", "none"), help="select by the marker `cluster`, beside -m")
+    parser.addoption("--opt-in", action="store_true", help="also run the tests marked `opt_in`")
 
 
 @pytest.hookimpl(tryfirst=True)  # -m must see the markers, and -k must not shift the samples
@@ -34,6 +36,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.xdist_group("docker" if _has(item, "docker") else item.path.stem))
     items.sort(key=lambda item: (_has(item, "cluster"), not _has(item, "docker"), _tier_of(item) != "quick"))
     left_out: set[pytest.Item] = set()
+    if not config.getoption("opt_in"):
+        left_out.update(item for item in items if _has(item, "opt_in"))
     if tier := config.getoption("tier"):
         left_out.update(_beyond_samples(items))
         left_out.update(item for item in items if _tier_of(item) != tier)

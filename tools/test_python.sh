@@ -48,4 +48,4 @@ tests=(tests/proto tests/machine tests/embedded tests/test_packages.py)
     tests/raft/test_{transport,transport_tls,recent,outcomes,hardstate,accepting}.py
 )
 exec timeout "$limit" "$venv/bin/python" -m pytest -q -p no:cacheprovider -m 'not cluster' \
-    --numprocesses auto --dist worksteal "${tests[@]}"
+    --numprocesses auto --dist worksteal "${tests[@]}" "${@:2}"

@@ -16,7 +16,6 @@ import docker
 import pytest
 import yaml
 
-from tests.conftest import REQUIRE_DOCKER
 from tests.support.compose import DEPLOY, NODES, ComposeCluster, ensure_base
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
@@ -51,7 +50,7 @@ def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def compose_v2(compose: list[str]) -> list[str]:
     if run([*compose, "version", "--short"], TOP).startswith("1."):
-        (pytest.fail if os.environ.get(REQUIRE_DOCKER) == "1" else pytest.skip)("needs Compose 2 or newer")
+        pytest.skip("needs Compose 2 or newer")
     return compose
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,7 +21,7 @@ from tests.support.wheel import build_wheel
 pytestmark = [
     pytest.mark.docker,
     pytest.mark.timeout(1200),
-    pytest.mark.skipif(os.environ.get("QUORUMLOG_TEST_HOSTS") != "1", reason="`make test-hosts` runs it"),
+    pytest.mark.opt_in,
     pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the wheels are for the hosts' Python, 3.11"),
 ]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,9 +17,7 @@ from tests.support.pods import page_section
 pytestmark = [
     pytest.mark.docker,
     pytest.mark.timeout(1200),
-    pytest.mark.skipif(
-        os.environ.get("QUORUMLOG_TEST_KUBERNETES") != "1", reason="`make test-kubernetes` runs it"
-    ),
+    pytest.mark.opt_in,
 ]
 
 READY = "kubectl rollout status statefulset/quorumlog --timeout 180s"

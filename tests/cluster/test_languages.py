@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -17,7 +16,7 @@ from tests.docs.test_pages import shell_environment
 from tests.support.nodes import NodeCluster
 
 pytestmark = [
-    pytest.mark.skipif(not os.environ.get("QUORUMLOG_TEST_LANGUAGES"), reason="make test-languages runs it"),
+    pytest.mark.opt_in,
     pytest.mark.timeout(1800),
 ]
 

@@ -14,7 +14,6 @@ import pytest
 import yaml
 
 from quorumlog.node.config.node_config import add_flags, build, gather
-from tests.deploy.conftest import missing
 from tests.support.pods import environment_of
 
 TOP = Path(__file__).parents[2]
@@ -70,7 +69,7 @@ def check(documents: Iterable[Document]) -> None:
     try:
         import kubernetes_validate
     except ImportError:
-        missing('there is no package kubernetes-validate: pip install --editable ".[kubernetes]"')
+        pytest.skip('there is no package kubernetes-validate: pip install --editable ".[kubernetes]"')
     for document in documents:
         if document["apiVersion"] not in CUSTOM:
             for version in VERSIONS:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -16,17 +15,14 @@ from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_DIRECTORY_GONE, EXIT_S
 
 SYSTEMD = Path(__file__).parents[2] / "deploy" / "systemd"
 UNIT = SYSTEMD / "quorumlog@.service"
-REQUIRE = "QUORUMLOG_REQUIRE_SYSTEMD"
 # In tenths, of 100; systemd calls anything below 20 "OK". What is left: it uses the network.
 EXPOSURE_MAX = 15
 
 
 @pytest.fixture
 def analyze() -> str:
-    """The path of systemd-analyze; skips if it is missing, or fails if it is required."""
+    """The path of systemd-analyze; skips if it is missing."""
     path = shutil.which("systemd-analyze")
-    if path is None and os.environ.get(REQUIRE) == "1":
-        pytest.fail(f"there is no systemd-analyze ({REQUIRE}=1 asks for it)")
     if path is None:
         pytest.skip("there is no systemd-analyze")
     return path

@@ -136,7 +136,7 @@ def test_a_misspelt_variable_is_refused(tmp_path: Path, variable: str) -> None:
 
 
 def test_variables_of_other_programs_are_left_alone(tmp_path: Path) -> None:
-    environment = {"QUORUMLOG_REQUIRE_DOCKER": "1", "QUORUMLOG_BOOTSTRAP_SERVERS": "x", "PATH": "/bin"}
+    environment = {"QUORUMLOG_TEST_SEED": "1", "QUORUMLOG_BOOTSTRAP_SERVERS": "x", "PATH": "/bin"}
     assert load(tmp_path, environment=environment) == load(tmp_path)
 
 

@@ -1,14 +1,12 @@
 """The status page in a real browser, at two widths; and that nothing from the log is more than text there.
 
-Without a Chromium these are skipped; QUORUMLOG_REQUIRE_BROWSER=1 turns that into a failure. What the pages
-look like is left beside the test's other files, `*.png`.
+These tests are skipped without Chromium. They leave screenshots, `*.png`, in their temporary directories.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
-import os
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -25,7 +23,6 @@ from tests.support.browser import Browser, Page, browser_command, start_browser
 from tests.support.local_node import LocalNode, batch_of
 from tests.support.waiting import eventually
 
-REQUIRE = "QUORUMLOG_REQUIRE_BROWSER"
 SIZES = [(1280, 900), (390, 844)]
 NASTY = "<img src=x onerror=\"document.title='stolen'\"><script>document.title='stolen'</script>"
 
@@ -34,10 +31,7 @@ NASTY = "<img src=x onerror=\"document.title='stolen'\"><script>document.title='
 def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
     command = browser_command()
     if command is None:
-        problem = "no Chromium is installed"
-        if os.environ.get(REQUIRE) == "1":
-            pytest.fail(f"{problem} ({REQUIRE}=1 asks for one)")
-        pytest.skip(problem)
+        pytest.skip("no Chromium is installed")
     with start_browser(command, tmp_path_factory.mktemp("browser")) as browser:
         yield browser
 

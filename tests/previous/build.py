@@ -21,7 +21,6 @@ from tests.support.waiting import UNIT_S
 from tools.release.distribution import build_wheel
 from tools.release.source import TOP
 
-REQUIRE_RELEASES = "QUORUMLOG_REQUIRE_RELEASES"
 CACHE = TOP / "build" / "releases"
 
 _ISOLATION = Path(__file__).with_name("isolation")
@@ -77,7 +76,7 @@ CHECKOUT = Build(feature_level.NEWEST_LEVEL)
 def released_build(commit: str) -> Build:
     """Return the release with this full or abbreviated hash. The first call builds it into CACHE.
 
-    Without the commit in the git history the test is skipped, or fails if QUORUMLOG_REQUIRE_RELEASES=1.
+    Without the commit in the git history the test is skipped.
     """
     (commit,) = (each for each in RELEASES if each.startswith(commit))
     directory = CACHE / commit
@@ -106,10 +105,9 @@ def patched_build(directory: Path, patch: str, level: int = CHECKOUT.level) -> B
 
 def _require(commit: str) -> None:
     if subprocess.run(["git", "cat-file", "-e", commit], cwd=TOP, capture_output=True).returncode:
-        problem = f"release {commit[:7]} is not in the git history: use a full clone (git fetch --unshallow)"
-        if os.environ.get(REQUIRE_RELEASES) == "1":
-            pytest.fail(f"{problem}; {REQUIRE_RELEASES}=1 requires it")
-        pytest.skip(problem)
+        pytest.skip(
+            f"release {commit[:7]} is not in the git history: use a full clone (git fetch --unshallow)"
+        )
 
 
 def _build(commit: str, directory: Path) -> None:

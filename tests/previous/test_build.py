@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.previous import COMMITS, RELEASES, build
-from tests.previous.build import CHECKOUT, REQUIRE_RELEASES, released_build
+from tests.previous.build import CHECKOUT, released_build
 
 FIND = """
 import importlib.util, json, sys
@@ -44,21 +44,10 @@ def test_no_module_of_the_checkout_leaks_into_a_release(commit: str) -> None:
     assert [file for file in found if not Path(file).is_relative_to(release.path[0])] == []
 
 
-@pytest.mark.parametrize(
-    ("required", "outcome"),
-    [("", pytest.skip.Exception), ("1", pytest.fail.Exception)],
-    ids=["skips", "fails"],
-)
-def test_a_missing_commit_is_reported(
-    required: str, outcome: type[BaseException], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_missing_commit_skips_the_test(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(RELEASES, "f" * 40, 1)
-    monkeypatch.setenv(REQUIRE_RELEASES, required)
-    with pytest.raises(
-        (pytest.skip.Exception, pytest.fail.Exception), match="fffffff is not in the git"
-    ) as raised:
+    with pytest.raises(pytest.skip.Exception, match="fffffff is not in the git"):
         released_build("fffffff")
-    assert raised.type is outcome
 
 
 @pytest.mark.integration

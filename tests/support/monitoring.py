@@ -7,7 +7,6 @@ would on a phone: Alertmanager calls a web hook.
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -27,7 +26,6 @@ from quorumlog.local.addresses import free_ports
 from tests.support.waiting import UNIT_S, eventually
 from tests.support.web import fetch
 
-REQUIRE = "QUORUMLOG_REQUIRE_PROMETHEUS"
 FASTER = 60
 
 # Runs in the child first: the kernel ends it when this process ends, however it does.
@@ -50,13 +48,10 @@ receivers:
 
 
 def program(name: str) -> str:
-    """Return the path of a program; skip the test without it, or fail if it is required."""
+    """Return the path of a program; skip the test without it."""
     found = shutil.which(name)
     if found is None:
-        problem = f"{name} is not installed here"
-        if os.environ.get(REQUIRE) == "1":
-            pytest.fail(f"{problem} ({REQUIRE}=1 asks for it)")
-        pytest.skip(problem)
+        pytest.skip(f"{name} is not installed here")
     return found
 
 

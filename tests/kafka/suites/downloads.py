@@ -1,6 +1,5 @@
 """Fetches what the suites need into build/kafka-suites, once."""
 
-import os
 import shutil
 import subprocess
 import sys
@@ -17,7 +16,7 @@ SARAMA = "golang-github-ibm-sarama-dev"
 DEBIAN_SUITE = "forky"  # the first with a recent sarama
 
 on_request = [
-    pytest.mark.skipif(not os.environ.get("QUORUMLOG_TEST_KAFKA_SUITES"), reason="`make test-kafka-suites`"),
+    pytest.mark.opt_in,
     pytest.mark.cluster,
     pytest.mark.timeout(1800),
 ]
