@@ -19,7 +19,6 @@ from quorumlog.client import (
     QuorumlogError,
 )
 from tests.client.conftest import addresses
-from tests.promises.known import case
 from tests.promises.odd_values import odd
 from tests.promises.rounds import PromiseBroken, ended, reported, rounds
 from tests.support.fake_node import FakeCluster
@@ -336,7 +335,7 @@ UNSENDABLE: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.parametrize("option", [case(option, name=name) for name, option in UNSENDABLE.items()])
+@pytest.mark.parametrize("option", UNSENDABLE.values(), ids=UNSENDABLE)
 async def test_a_reader_with_a_number_that_the_wire_cannot_carry_is_not_silent(
     both: Both, option: dict[str, Any]
 ) -> None:

@@ -18,7 +18,6 @@ import pytest
 from quorumlog.client import AsyncClient, BatchDelivery, Client, ClientClosed, ProducerRecord
 from quorumlog.client.base.loop_thread import LoopThread
 from tests.client.conftest import addresses
-from tests.promises.known import case
 from tests.promises.ledger import Ledger, stored
 from tests.promises.rounds import DEADLINE_S, PromiseBroken, ended, reported, rounds
 from tests.support.fake_node import FakeCluster
@@ -92,7 +91,7 @@ READERS: dict[str, Callable[[Any, random.Random], Any]] = {
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("reader", [case(reader, name=f"cancelled {reader}") for reader in READERS])
+@pytest.mark.parametrize("reader", READERS)
 @pytest.mark.slow(sample=3)
 async def test_readers_that_are_cut_off(cluster: FakeCluster, reader: str) -> None:
     """Fetched records that were not returned are still there: none is skipped, none returned twice."""
@@ -227,9 +226,7 @@ def alarms() -> Iterator[Alarms]:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    "reader", [case(name, name=f"signal in {name}") for name in ("next", "getmany", "getone")]
-)
+@pytest.mark.parametrize("reader", ["next", "getmany", "getone"])
 def test_readers_that_a_signal_interrupts(distant: FakeCluster, reader: str, alarms: Alarms) -> None:
     expected = [b"%d" % number for number in range(300)]
     with Client(addresses(distant)) as client:
@@ -295,9 +292,7 @@ def check_interrupted_sender(cluster: FakeCluster, dice: random.Random, alarms: 
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    "end", [case("closed", name="closed loop"), case("second", name="second loop"), case("fork", name="fork")]
-)
+@pytest.mark.parametrize("end", ["closed", "second", "fork"])
 async def test_what_cannot_work_any_more_says_so(cluster: FakeCluster, end: str) -> None:
     """Programs of their own: a loop that is closed, a second one, a forked child. They end, and say ok."""
     process = await asyncio.create_subprocess_exec(

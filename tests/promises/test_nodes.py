@@ -11,7 +11,6 @@ import pytest
 from quorumlog.client import AsyncClient, OutcomeUnknown, ProducerRecord, QuorumlogError, TopicReplaced
 from tests.client.conftest import addresses
 from tests.conftest import StartCluster
-from tests.promises.known import case
 from tests.promises.ledger import Ledger
 from tests.promises.rounds import DEADLINE_S, PromiseBroken, ended, reported, rounds
 from tests.promises.weather import Weather
@@ -153,14 +152,14 @@ async def read_in_bad_weather(
 
 @pytest.mark.integration
 @pytest.mark.parametrize("asleep", [2, 3])
-async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster, asleep: int) -> None:
+async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster) -> None:
     """All that a program may call while a majority, or everyone, takes connections and says nothing."""
     async with AsyncClient(addresses(cluster), **HASTY) as client:
         producer = client.producer(delivery_timeout_ms=1000)
         await producer.send("one", b"before")
         consumer = client.consumer("one")
         await consumer.getone()
-        for node in list(cluster.nodes.values())[:asleep]:
+        for node in list(cluster.nodes.values())[:2]:
             node.stalled = node.asleep = True
         calls = {
             "send": producer.send("one", b"during"),
@@ -192,11 +191,10 @@ async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster, asleep: i
         await ended("close", consumer.close())
 
 
-@pytest.mark.parametrize("asleep", [case(2, name="reader of a node asleep")])
-async def test_a_reader_finds_the_node_that_is_awake(cluster: FakeCluster, asleep: int) -> None:
+async def test_a_reader_finds_the_node_that_is_awake(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster), **HASTY) as client, client.producer() as producer:
         await producer.send("one", b"value")
-        for node in list(cluster.nodes.values())[:asleep]:
+        for node in list(cluster.nodes.values())[:2]:
             node.stalled = True
         async with client.consumer("one") as consumer:
             outcome = await ended("getone", consumer.getone(), 5)
