@@ -26,23 +26,24 @@ ROUNDS ?= 9
 # Tests start thousands of processes; without bytecode files each takes twice as long to start.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup run test test-python test-pythons test-plain operate chaos simulate bench soak compare check docs format lint types imports generated proto sync monitoring clean coverage fuzz promises mutants test-hosts test-kubernetes
-.PHONY: test-integration test-all release test-languages workers model sick-nodes
+.PHONY: help setup run clean release coverage check docs format lint types imports generate generated
+.PHONY: test test-integration test-all test-pythons test-plain test-hosts test-kubernetes test-languages test-kafka-suites
+.PHONY: operate chaos sick-nodes simulate fuzz mutants promises model workers bench soak compare
 
 help:
 	@echo 'make run [INPUT=file] [ONCE=1]   start three nodes, and test them with real input'
 	@echo 'make test [PYTEST_ARGS=...]      run the quick tier: five minutes at most'
 	@echo 'make test-integration            run the rest of CI: clusters, containers, browser, pages, releases'
 	@echo 'make test-all                    run both tiers, with all slow tests'
-	@echo 'make test-python PYTHON=python3.13   run the unit tests under another Python; test-pythons: under each'
+	@echo 'make test-pythons [PYTHONS=python3.13] [QUICK=1]   run the unit tests under the other Pythons'
 	@echo 'make test-plain                  run the portable tests without the features of Linux'
 	@echo 'make operate                     break a cluster until each alert has fired and cleared; takes minutes'
 	@echo 'make test-hosts                  run the how-to for three hosts in containers with systemd: minutes'
 	@echo 'make test-kubernetes             run the how-to for Kubernetes on a real one: minutes; needs root'
 	@echo 'make chaos [MINUTES=2] [SEED=K] [ON=compose|processes] [KILLS=N]   inject faults under load, and check'
 	@echo 'make sick-nodes [ONLY=fault-role,...] [SEED=N]   check that no sick node stalls or misleads a client'
-	@echo 'make drill                       back up a cluster under load, wipe it, restore it, and compare'
 	@echo 'make check                       check format, lint, types, imports, generated code and pages'
+	@echo 'make generate                    update all generated code, manifests and tables'
 	@echo 'make docs                        build the pages of docs/ in docs/_build/html'
 	@echo 'make simulate SEEDS=N [FROM=K] [NODES=3|5] [SECONDS=30] [TRACE=seed] [MIX=name]'
 	@echo '                                 inject random faults on a simulated clock, network and disk'
@@ -57,7 +58,7 @@ help:
 	@echo 'make test-languages              run the example clients in Go, Rust and Node, and grpcurl'
 	@echo 'make test-kafka-suites           run the integration tests of kafka-python, and sarama and Quix Streams'
 	@echo 'make release [BASE=image]        build sdist, wheel, image, SBOM and checksums in dist/; publishes nothing'
-	@echo 'make format | lint | types | imports | generated | proto | sync | monitoring | coverage | clean'
+	@echo 'make format | lint | types | imports | generated | coverage | clean'
 
 setup: $(STAMP)
 
@@ -92,14 +93,11 @@ test-integration test-all: setup
 	$(PYTEST) $(TIER) --clusters only $(IN_PAIRS) $(PYTEST_ARGS); clusters=$$?; \
 	[ $$clusters = 5 ] && exit $$units || exit $$clusters
 
-# The unit tests that depend on the version of Python, under another one, in a separate environment.
-test-python:
-	@test -n "$(PYTHON)" || { echo 'set PYTHON, as in: make test-python PYTHON=python3.13' >&2; exit 1; }
-	@PYTHON=$(PYTHON) tools/test_python.sh
-
-# The same under each other interpreter on this machine.
-test-pythons:
-	@for python in $(PYTHONS); do PYTHON=$$python tools/test_python.sh --if-there $(PYTEST_ARGS) || exit 1; done
+# The unit tests that depend on the version of Python, under each of PYTHONS, in separate environments.
+# An interpreter that is missing is an error only if PYTHONS was given.
+test-pythons: setup
+	@for python in $(PYTHONS); do \
+		PYTHON=$$python OPTIONAL=$(filter file,$(origin PYTHONS)) tools/test_python.sh $(PYTEST_ARGS) || exit 1; done
 
 # The portable tests, with the features of Linux turned off: see tests/support/plain_posix.
 test-plain: setup
@@ -126,11 +124,6 @@ chaos: setup
 # Each fault on the leader and on a follower, beside every kind of client; prints the table of docs/guarantees.md.
 sick-nodes: setup
 	@$(BIN)/python -m tests.sick_nodes $(if $(ONLY),--only $(ONLY)) $(if $(SEED),--seed $(SEED))
-
-# Back up three nodes under load, wipe them, restore and compare; then lose a majority, and reset.
-.PHONY: drill
-drill: setup
-	@$(BIN)/python -m pytest -q --capture=no tests/cluster/test_backup.py
 
 # Random faults in simulated clusters, from seeds; the last line is JSON.
 simulate: setup
@@ -194,31 +187,17 @@ types: setup
 imports: setup
 	@$(BIN)/lint-imports --no-cache
 
-generated: setup
-	@$(BIN)/python tools/generate_proto.py --check
-	@$(BIN)/python tools/generate_sync.py --check
-	@$(BIN)/python tools/generate_monitoring.py --check
-	@$(BIN)/python tools/generate_kubernetes.py --check
-	@$(BIN)/python tools/generate_performance.py --check
-	@$(BIN)/python tools/generate_kafka.py --check
-
-proto: setup
-	@$(BIN)/python tools/generate_proto.py
-
-# quorumlog/client/sync.py, from the asynchronous client.
-sync: setup
-	@$(BIN)/python tools/generate_sync.py
-
-# deploy/prometheus and deploy/grafana, from quorumlog/command/generate.
-monitoring: setup
-	@$(BIN)/python tools/generate_monitoring.py
+# `generate` writes the generated files; `generated` only checks that they are current.
+generated: CHECK := --check
+generate generated: setup
+	@for name in proto sync monitoring kubernetes performance kafka; do \
+		$(BIN)/python tools/generate_$$name.py $(CHECK) || exit 1; done
 
 # docs/how-to/languages.md as printed. A language whose tools are missing is skipped.
 test-languages: setup
 	@$(PYTEST) --opt-in tests/cluster/test_languages.py $(PYTEST_ARGS)
 
 # Other people's Kafka clients and tests, which are downloaded into build/; docs/testing.md says what they need.
-.PHONY: test-kafka-suites
 test-kafka-suites: setup
 	@$(PYTEST) --opt-in tests/kafka/suites $(PYTEST_ARGS)
 

@@ -12,5 +12,5 @@ The lowest layer: it imports nothing of ours, does no I/O and keeps no state.
     units.py       human-readable durations and sizes
     text.py        decoding of users' text files
 
-Generated modules are committed; `make proto` writes them and `make check` fails when they are stale.
+Generated modules are committed; `make generate` writes them and `make check` fails when they are stale.
 """

@@ -50,7 +50,7 @@ def main() -> int:
     if not parser.parse_args().check:
         PAGE.write_text(fresh)
     elif fresh != PAGE.read_text():
-        print("docs/kafka.md is stale; run tools/generate_kafka.py", file=sys.stderr)
+        print("docs/kafka.md is stale; run `make generate`", file=sys.stderr)
         return 1
     return 0
 

@@ -38,7 +38,7 @@ def main() -> int:
     checks = parser.parse_args().check
     stale = [path for path, text in files().items() if not path.exists() or path.read_text() != text]
     if checks and stale:
-        print(f"{', '.join(path.name for path in stale)}: stale, run `make monitoring`", file=sys.stderr)
+        print(f"{', '.join(path.name for path in stale)}: stale, run `make generate`", file=sys.stderr)
         return 1
     for path in stale:
         path.parent.mkdir(exist_ok=True)

@@ -48,7 +48,7 @@ def main() -> int:
     if "--check" not in sys.argv[1:]:
         PAGE.write_text(after)
     elif after != before:
-        print(f"{PAGE.name} is stale: run tools/generate_performance.py", file=sys.stderr)
+        print(f"{PAGE.name} is stale: run `make generate`", file=sys.stderr)
         return 1
     return 0
 

@@ -51,7 +51,7 @@ def page() -> str:
     described = {name: " ".join(comment.replace("//", "").split()) for comment, name in declared}
     rows = [_row(method, described[method.short_name]) for method in Method]
     table = "\n".join(["| Method | Description | Role | Notes | No. |", "|---|---|---|---|---|", *rows])
-    head, rest = re.split(r"(?<=`make proto` -->\n)", PAGE.read_text())
+    head, rest = re.split(r"(?<=`make generate` -->\n)", PAGE.read_text())
     return f"{head}\n{table}\n\n{rest[rest.index('<!-- end methods') :]}"
 
 
@@ -73,7 +73,7 @@ def main() -> int:
             if not arguments.check:
                 path.write_bytes(content)
     if stale and arguments.check:
-        print(f"stale generated code: {', '.join(stale)}; run `make proto`", file=sys.stderr)
+        print(f"stale generated code: {', '.join(stale)}; run `make generate`", file=sys.stderr)
         return 1
     print(f"generated code: {', '.join(stale) + ' written' if stale else 'fresh'}")
     return 0

@@ -170,7 +170,7 @@ def main() -> int:
         print("client/sync.py: fresh")
         return 0
     if arguments.check:
-        print("client/sync.py is stale; run `make sync`", file=sys.stderr)
+        print("client/sync.py is stale; run `make generate`", file=sys.stderr)
         return 1
     TARGET.write_text(text)
     print("client/sync.py: written")

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs the tests that depend on the version of Python under PYTHON, in an environment of their own
-# (.venv-<version>).
+# (.venv-<version>). Its arguments go to pytest. `make test-pythons` calls it.
 #
-# With --if-there, it skips an interpreter that is missing, or that .venv has. It also finds those of pyenv. It
+# With OPTIONAL set, it skips an interpreter that is missing, or that .venv has. It also finds those of pyenv. It
 # leaves out process clusters, the simulation and the pages, which take long and do not depend on the version.
 # With QUICK=1 it runs only formats, machine and the embedded log, which has a whole client and node.
 set -euo pipefail
@@ -26,10 +26,10 @@ version_of() { "$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])'; }
 python=$(find_python)
 if [ -z "$python" ]; then
     echo "$wanted is not installed" >&2
-    [ "${1:-}" = --if-there ] && exit 0 || exit 1
+    [ -n "${OPTIONAL:-}" ] && exit 0 || exit 1
 fi
 version=$(version_of "$python")
-if [ "${1:-}" = --if-there ] && [ "$version" = "$(version_of .venv/bin/python)" ]; then
+if [ -n "${OPTIONAL:-}" ] && [ "$version" = "$(version_of .venv/bin/python)" ]; then
     echo "$wanted: skipped, make test uses it" >&2
     exit 0
 fi
@@ -48,4 +48,4 @@ tests=(tests/proto tests/machine tests/embedded tests/test_packages.py)
     tests/raft/test_{transport,transport_tls,recent,outcomes,hardstate,accepting}.py
 )
 exec timeout "$limit" "$venv/bin/python" -m pytest -q -p no:cacheprovider -m 'not cluster' \
-    --numprocesses auto --dist worksteal "${tests[@]}" "${@:2}"
+    --numprocesses auto --dist worksteal "${tests[@]}" "$@"

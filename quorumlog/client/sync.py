@@ -3,7 +3,7 @@
 They run the asynchronous classes on a background event loop thread, so sending and fetching continue while
 the program does other work. All methods may be called from any thread.
 
-Generated from the asynchronous classes and sync.py.in by `make sync`.
+Generated from the asynchronous classes and sync.py.in by `make generate`.
 """
 
 from __future__ import annotations
