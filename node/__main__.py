@@ -30,7 +30,7 @@ from quorumlog.node.process import ServiceManager, fit_descriptor_limit
 from quorumlog.node.tracing.exporting import export_spans
 from quorumlog.proto.extras import MissingExtra, require
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, WHEN_DAMAGED, DamagedHardState
-from quorumlog.storage.errors import Damaged, StateLost, StorageError, SyncFailed
+from quorumlog.storage.errors import Corrupt, SnapshotLost, StorageError, SyncFailed
 
 EXIT_CANNOT_START = 1
 EXIT_USAGE = 2
@@ -97,10 +97,10 @@ def run(config: Config) -> int:
     try:
         with asyncio.Runner(loop_factory=EventLoop) as runner:
             runner.run(_serve(config))
-    except StateLost as error:  # everything else is intact, and the error says what to do
+    except SnapshotLost as error:  # everything else is intact, and the error says what to do
         logger.critical("cannot start: %s", error)
         return EXIT_DAMAGED
-    except (DamagedHardState, Damaged, DirectoryDamaged) as error:
+    except (DamagedHardState, Corrupt, DirectoryDamaged) as error:
         logger.critical("cannot start: %s; %s", error, WHEN_DAMAGED)
         return EXIT_DAMAGED
     except DirectoryCopied as error:

@@ -57,8 +57,8 @@ def accept(path: Path, because: str) -> NodeDirectory | None:
     identity = directory.log_identity(cluster_id_of(said.cluster))
     log = Log.open(directory.group, identity, directory.files, create=not directory.is_complete)
     try:
-        if log.recovery.fenced:
-            raise log.recovery.fenced[0]
+        if log.recovery.quarantined:
+            raise log.recovery.quarantined[0]
         directory.open_hard_state(log, refuse_copies=False)
         if not directory.copied:
             return None

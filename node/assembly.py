@@ -68,7 +68,7 @@ def _assemble(
     directory = open_directory(config.data, config.node_id, config.cluster)
     log = _open_log(config, directory)
     try:
-        machine = LogMachine(log.views)  # the log tells them of dropped and replaced segments
+        machine = LogMachine(log.offset_indexes)  # the log tells them of dropped and replaced segments
         make = make or partial(make_consensus, certificates=certificates)
         consensus = make(config, machine, log, directory, address)
         executor = ThreadPoolExecutor(_READ_THREADS, thread_name_prefix="read")

@@ -126,7 +126,9 @@ class Node:
         if len(self._config.members) > 1:
             self._tasks.append(asyncio.create_task(watch_names(self._config.members, self._votes)))
         group = self._parts.raft_group
-        self._tasks.append(asyncio.create_task(keep_catalogue_loaded(group.reader, group.machine.views)))
+        self._tasks.append(
+            asyncio.create_task(keep_catalogue_loaded(group.reader, group.machine.offset_indexes))
+        )
         logger.info("serving clients at %s, peers at %s", self.client_address, self.peer_address)
 
     async def until_leading(self) -> None:

@@ -29,23 +29,31 @@ from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.raft.base.errors import DamagedHardState
 from quorumlog.raft.hard_state import load
 from quorumlog.storage.archive.archive import Archive, archive_file, no_archive
-from quorumlog.storage.check import LogCheck, Neighbours, Source, Steps, check_index, check_state, check_view
-from quorumlog.storage.errors import CannotOpen, Damaged
-from quorumlog.storage.fences import Fences
+from quorumlog.storage.check import (
+    LogCheck,
+    Neighbours,
+    Source,
+    Steps,
+    check_index,
+    check_offset_index,
+    check_snapshot,
+)
+from quorumlog.storage.errors import CannotOpen, Corrupt
 from quorumlog.storage.files import OsFiles, read_file
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES
 from quorumlog.storage.frame import BadFrame, Frame, parse_frame, parse_header
 from quorumlog.storage.manifest import NAME as MANIFEST_NAME
 from quorumlog.storage.manifest import NO_DIRECTORY, LogIdentity, Manifest
+from quorumlog.storage.offset_index import as_of_first_release
+from quorumlog.storage.offset_index_set import OffsetIndexSet
 from quorumlog.storage.opening import LOCK_NAME
+from quorumlog.storage.quarantine import Quarantine
 from quorumlog.storage.scan import Window, count_nonzero_tail, scan
-from quorumlog.storage.sealed_view import SealedView
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 from quorumlog.storage.segment import file_name
 from quorumlog.storage.segment_directory import Listing, SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.state import decode_state, encode_state
-from quorumlog.storage.view import as_of_first_release
-from quorumlog.storage.view_set import ViewSet
+from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from quorumlog.storage.watermark import ReadSlots
 
 FAILED = 1
@@ -79,7 +87,7 @@ class Report:
     findings: list[Finding] = field(default_factory=list)  # damage
     notes: list[str] = field(default_factory=list)  # normal after a crash, or mended by the next start
 
-    def damage(self, error: Damaged) -> None:
+    def damage(self, error: Corrupt) -> None:
         """Add a finding."""
         self.findings.append(Finding(error.file, error.position, error.entry, error.reason))
 
@@ -88,13 +96,13 @@ class CannotVerify(Exception):
     """The directory cannot be checked at all."""
 
 
-class _NoViews:
-    """views.ViewSource: the replay looks at no view."""
+class _NoOffsetIndexes:
+    """An empty OffsetIndexSource: the replay reads no offset index."""
 
     bases = ()
     archive = no_archive()
 
-    def open_view(self, base: int) -> SealedView:
+    def open_offset_index(self, base: int) -> SealedOffsetIndex:
         raise AssertionError("a replay does not read offset indexes")
 
 
@@ -142,10 +150,10 @@ class Verifier:
         try:
             data = read_file(self._files, group / MANIFEST_NAME)
             if data is None:
-                raise Damaged(MANIFEST_NAME, 0, None, "the file is missing")
+                raise Corrupt(MANIFEST_NAME, 0, None, "the file is missing")
             manifest = Manifest.decode(data, identity)
-        except Damaged as damage:
-            self.report.damage(damage)
+        except Corrupt as corruption:
+            self.report.damage(corruption)
             return
         if manifest.is_installing:
             raise CannotVerify(
@@ -154,7 +162,7 @@ class Verifier:
         bases = sorted(base for base in listing.logs if base >= manifest.first_base)
         if not bases or bases[0] != manifest.first_base:
             name = file_name(manifest.first_base, "log")
-            self.report.damage(Damaged(name, 0, manifest.first_base, "the log's first segment is missing"))
+            self.report.damage(Corrupt(name, 0, manifest.first_base, "the log's first segment is missing"))
             return
         self.report.first_index, self.report.segments = bases[0], len(bases)
         self.report.bytes = sum(listing.logs[base] for base in bases)
@@ -168,11 +176,11 @@ class Verifier:
             if neighbours is not None and self._check_sealed(neighbours, identity, listing):
                 whole.add(base)
         self._check_last(bases[-1], headers[bases[-1]])
-        for base in sorted(listing.states & set(bases)):
-            self._passes(check_state(self._source(base, "state"), base))
+        for base in sorted(listing.snapshots & set(bases)):
+            self._passes(check_snapshot(self._source(base, "state"), base))
         for base, after in pairwise(bases):
-            if base in listing.views:
-                self._passes(check_view(self._source(base, "view"), base, after))
+            if base in listing.offset_indexes:
+                self._passes(check_offset_index(self._source(base, "view"), base, after))
         replay = _Replay(self.report, self._directory, listing, bases, whole)
         replay.run()
         self._check_archive(SegmentDirectory(self._files, group / "archive"), replay.archived())
@@ -181,13 +189,13 @@ class Verifier:
         """Check all archive files; those that the log names must be there."""
         here = directory.list().archived if self._files.exists(directory.path) else set()
         self.report.archive_files = len(here)
-        archive = Archive(directory, Fences([], lambda _: True))
+        archive = Archive(directory, Quarantine([], lambda _: True))
         for file in sorted(here | listed):
             try:
                 check = archive.begin_check(archive_file(file))
                 check.step(check.size + 1)
-            except Damaged as damage:
-                self.report.damage(damage)
+            except Corrupt as corruption:
+                self.report.damage(corruption)
 
     def _check_hard_state(self, group: Path, identity: LogIdentity, *, is_new: bool) -> None:
         try:
@@ -198,15 +206,15 @@ class Verifier:
                     "the directory has lost entries or votes that it confirmed to its peers"
                 )
         except DamagedHardState as error:
-            self.report.damage(Damaged("term", 0, None, str(error)))
+            self.report.damage(Corrupt("term", 0, None, str(error)))
 
     def _header(self, base: int, identity: LogIdentity) -> SegmentHeader | None:
         name = file_name(base, "log")
         try:
             page = self._source(base, "log").read(0, SEGMENT_HEADER_BYTES)
             return SegmentHeader.decode(page, identity, base, name)
-        except Damaged as damage:
-            self.report.damage(damage)
+        except Corrupt as corruption:
+            self.report.damage(corruption)
             return None
 
     def _neighbours(
@@ -217,7 +225,7 @@ class Verifier:
         if following is not None and following.previous_base != base:
             missing = following.previous_base
             reason = f"the file is missing: segment {after} refers to it as its predecessor"
-            self.report.damage(Damaged(file_name(missing, "log"), 0, missing, reason))
+            self.report.damage(Corrupt(file_name(missing, "log"), 0, missing, reason))
             return None
         if own is None:
             return None
@@ -249,15 +257,15 @@ class Verifier:
         size = source.file.size()
         slots = ReadSlots(source.read(0, SEGMENT_HEADER_BYTES), base)
         if slots.bad_count == 2:
-            self.report.damage(Damaged(source.name, 1024, None, "both sync slots are corrupt"))
+            self.report.damage(Corrupt(source.name, 1024, None, "both sync slots are corrupt"))
         if slots.is_followed:
             reason = "the next segment is missing, although this segment's sync slots refer to it"
-            self.report.damage(Damaged(source.name, 1024, None, reason))
-        found = scan(source.file, source.name, header, size, fence=slots.position)
-        for damage in found.damage:
-            self.report.damage(damage)
+            self.report.damage(Corrupt(source.name, 1024, None, reason))
+        found = scan(source.file, source.name, header, size, synced_end=slots.position)
+        for corruption in found.corruptions:
+            self.report.damage(corruption)
         self.report.last_index = base + len(found.slots) - 1
-        torn = 0 if found.damage else count_nonzero_tail(source.file, found.end, size)
+        torn = 0 if found.corruptions else count_nonzero_tail(source.file, found.end, size)
         if torn:
             self.report.notes.append(
                 f"{source.name}: {torn} torn bytes at the end; the next start truncates them"
@@ -267,9 +275,9 @@ class Verifier:
         try:
             for _ in steps:
                 pass
-        except Damaged as damage:
+        except Corrupt as corruption:
             if keep:
-                self.report.damage(damage)
+                self.report.damage(corruption)
             return False
         return True
 
@@ -314,7 +322,7 @@ class _Replay:
         return {file for topic in machine.archives.topics.values() for file in topic.all_files}
 
     def _begin(self, base: int) -> LogMachine | None:
-        machine = LogMachine(ViewSet(_NoViews()))
+        machine = LogMachine(OffsetIndexSet(_NoOffsetIndexes()))
         if base == 1:
             machine.restore(1, None)
             return machine
@@ -322,8 +330,8 @@ class _Replay:
         if data is None:
             return None
         try:
-            machine.restore(base, decode_state(data, base, file_name(base, "state")))
-        except Damaged:
+            machine.restore(base, decode_snapshot(data, base, file_name(base, "state")))
+        except Corrupt:
             return None  # reported already
         return machine
 
@@ -332,23 +340,23 @@ class _Replay:
             machine.apply(frame)
         sealable = machine.begin_segment(after)
         assert sealable is not None
-        view = self._read(base, "view")
-        if view is not None:
+        offset_index = self._read(base, "view")
+        if offset_index is not None:
             self._report.views_replayed += 1
-            replayed = sealable.view.to_bytes(after)
-            if view != as_of_first_release(replayed):
-                self._compare(base, "view", view, replayed)
+            replayed = sealable.offset_index.to_bytes(after)
+            if offset_index != as_of_first_release(replayed):
+                self._compare(base, "view", offset_index, replayed)
         state = self._read(after, "state")
         if state is not None:
             self._report.states_replayed += 1
             # An older build made one at each roll.
-            expected = sealable.state() or machine.snapshot()
+            expected = sealable.snapshot() or machine.snapshot()
             inherited = _from_first_release(state, after, expected)
             if inherited is not None:
                 machine.sealed(base)
                 machine.restore(after, inherited)  # as the node did: the next states build on this one
                 return
-            self._compare(after, "state", state, encode_state(after, expected))
+            self._compare(after, "state", state, encode_snapshot(after, expected))
         machine.sealed(base)
 
     def _compare(self, base: int, suffix: str, found: bytes, expected: bytes) -> None:
@@ -358,7 +366,7 @@ class _Replay:
                 (at for at, pair in enumerate(zip(found, expected, strict=False)) if pair[0] != pair[1]),
                 min(len(found), len(expected)),
             )
-            self._report.damage(Damaged(name, position, None, "differs from a replay of the log"))
+            self._report.damage(Corrupt(name, position, None, "differs from a replay of the log"))
 
     def _read(self, base: int, suffix: str) -> bytes | None:
         return read_file(self._directory.files, self._directory.file(base, suffix))
@@ -382,9 +390,9 @@ def _from_first_release(file: bytes, base: int, expected: bytes) -> bytes | None
     fields from there.
     """
     try:
-        state = decode_state(file, base, file_name(base, "state"))
+        state = decode_snapshot(file, base, file_name(base, "state"))
         found, replayed = StateSnapshot.FromString(state), StateSnapshot.FromString(expected)
-    except (Damaged, DecodeError):
+    except (Corrupt, DecodeError):
         return None
     if found.birth_id and replayed.birth_id:
         return None

@@ -165,7 +165,7 @@ class ParsedBatch:
         if header.encoding == ENCODING_KAFKA:
             columns = _decode_kafka(header, bytes(body), max_batch_bytes)
             parsed, size = (
-                body_of(columns, range(header.count), is_thinned=header.count < header.span),
+                body_of(columns, range(header.count), is_filtered=header.count < header.span),
                 columns.size,
             )
         else:
@@ -370,23 +370,23 @@ def with_records(
     """Return a batch with some of its records, not all of them, at their offsets. Raises BadBatch."""
     found = decode_checked_batch(header, body)
     if header.encoding == ENCODING_KAFKA:
-        codec, packed = header.codec, kafka.thin(bytes(body), positions)
+        codec, packed = header.codec, kafka.filter_records(bytes(body), positions)
     else:
-        kept = body_of(found, positions, is_thinned=True)
+        kept = body_of(found, positions, is_filtered=True)
         if found.parts is not None:
             found.parts.write(kept.parts)
         codec, packed = _pack(header.codec, kept.SerializeToString(), len(positions) * MIN_RECORD_BYTES)
-    thinned = batch_pb2.BatchHeader()
-    thinned.CopyFrom(header)
-    thinned.codec, thinned.count = codec, len(positions)
-    thinned.body_crc32c, thinned.body_size = crc32c(packed), len(packed)
-    return thinned, packed
+    filtered = batch_pb2.BatchHeader()
+    filtered.CopyFrom(header)
+    filtered.codec, filtered.count = codec, len(positions)
+    filtered.body_crc32c, filtered.body_size = crc32c(packed), len(packed)
+    return filtered, packed
 
 
 def body_of(
-    found: BatchColumns, positions: Sequence[int], *, is_thinned: bool, base_delta: int = 0
+    found: BatchColumns, positions: Sequence[int], *, is_filtered: bool, base_delta: int = 0
 ) -> batch_pb2.BatchBody:
-    """Return the body of some records. `is_thinned`: it states their offset deltas, less `base_delta`."""
+    """Return the body of some records. `is_filtered`: it states their offset deltas, less `base_delta`."""
     kept = batch_pb2.BatchBody()
     kept.values.extend(_without_nulls([found.values[each] for each in positions], kept.null_values))
     if found.keys is not None:
@@ -397,7 +397,7 @@ def body_of(
         if position in found.headers:
             names, contents = zip(*found.headers[position], strict=True)
             kept.headers.add(position=number, names=names, values=contents)
-    if is_thinned:
+    if is_filtered:
         kept.offset_deltas.extend([found.offset_deltas[each] - base_delta for each in positions])
     return kept
 

@@ -10,7 +10,7 @@ from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.storage import format as layout
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.sealable import Sealable
 
 ENTRIES_PER_TICK_MAX: Final = 64  # an entry may hold thousands of commands; the loop must not stall
@@ -95,7 +95,7 @@ class Applier:
         """Apply one entry; return how many commands it held, or None if it has to be repaired first."""
         try:
             frame = self._raft_log.frame_at(index)
-        except Damaged as error:
+        except Corrupt as error:
             if self._raft_log.log.is_sealed(index):
                 self.waits_for_repair = True
                 return None  # a peer has the file, and the repair requests a tick

@@ -10,7 +10,7 @@ from quorumlog.proto.checksum import Buffer
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.progress import BATCH_BYTES_MAX
-from quorumlog.storage.errors import Damaged, OutOfLog
+from quorumlog.storage.errors import Corrupt, OutOfLog
 
 MESSAGES_PER_READ: Final = 4  # amortizes the thread switch; at most 2 MiB per peer, unless entries are larger
 
@@ -38,7 +38,7 @@ class CatchUpReader:
         self._in_flight: dict[str, deque[_Message]] = {}  # the worker thread fills these
 
     def next_message(self, peer_id: str, index: int) -> tuple[list[Buffer], int, int] | None:
-        """Return buffers, count and size of consecutive entries from `index` on. Raises Damaged.
+        """Return buffers, count and size of consecutive entries from `index` on. Raises Corrupt.
 
         None means that they are being read. A tick follows when they are ready.
         """
@@ -66,12 +66,12 @@ class CatchUpReader:
             index += count
 
     def _done(self, peer_id: str, messages: deque[_Message], error: BaseException | None) -> None:
-        if error is not None and not isinstance(error, (Damaged, OutOfLog)):
+        if error is not None and not isinstance(error, (Corrupt, OutOfLog)):
             fail(error)
         if self._in_flight.get(peer_id) is not messages:
             return
         self._ready[peer_id] = self._in_flight.pop(peer_id)
-        if isinstance(error, Damaged):
+        if isinstance(error, Corrupt):
             self._alarms.damage(error)
         if messages:  # otherwise the next heartbeat retries, or sends a snapshot if retention was faster
             self._wake()

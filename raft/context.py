@@ -66,7 +66,7 @@ class ReplicaContext:
         replica: EngineDelegate,
         wake: Callable[[], None],
     ) -> ReplicaContext:
-        """Restore the state machine from the newest snapshot, and start the engine. Raises StateLost."""
+        """Restore the state machine from the newest snapshot, and start the engine. Raises SnapshotLost."""
         members = Members(config.members)
         raft_log = RaftLog(log, members)
         snapshot_loader = SnapshotLoader(config.node_id, raft_log, machine)

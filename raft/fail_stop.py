@@ -18,7 +18,7 @@ from quorumlog.raft.base.errors import (
     WHEN_GONE,
     Fatal,
 )
-from quorumlog.storage.errors import Damaged, DirectoryGone, SyncFailed
+from quorumlog.storage.errors import Corrupt, DirectoryGone, SyncFailed
 from quorumlog.storage.files import lacks_descriptors
 from quorumlog.storage.frame import BadFrame
 from quorumlog.storage.log import Log
@@ -64,7 +64,7 @@ class FailStop:
         elif isinstance(error, Fatal):
             advice = f"; {WHEN_DAMAGED}" if error.exit_code == EXIT_DAMAGED else ""
             self._end(error.exit_code, str(error), advice, error)
-        elif isinstance(error, Damaged):
+        elif isinstance(error, Corrupt):
             self._end(EXIT_DAMAGED, str(error), f"; {WHEN_DAMAGED}", error)
         elif isinstance(error, SyncFailed):
             self._end(EXIT_SYNC_FAILED, f"the state of the disk is unknown: {error}", "", error)

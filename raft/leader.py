@@ -21,7 +21,7 @@ from quorumlog.raft.catch_up import CatchUpReader
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.progress import Progress, State
 from quorumlog.raft.snapshot import SnapshotSender
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.frame import Frame
 
 logger = logging.getLogger(__name__)
@@ -410,7 +410,7 @@ class Leader:
             return
         try:
             self._send_due(peer_id, progress, now)
-        except Damaged as error:  # even the term of an entry is lost: the peer waits for the repair
+        except Corrupt as error:  # even the term of an entry is lost: the peer waits for the repair
             self._alarms.damage(error)
 
     def _send_due(self, peer_id: str, progress: Progress, now: float) -> None:
@@ -432,7 +432,7 @@ class Leader:
             previous = progress.next - 1
             try:
                 message = self._catch_up.next_message(peer_id, progress.next)
-            except Damaged as error:  # heartbeats go on
+            except Corrupt as error:  # heartbeats go on
                 self._alarms.damage(error)
                 break
             if message is None:

@@ -14,7 +14,7 @@ from typing import Final
 from quorumlog.proto.checksum import Buffer
 from quorumlog.raft.membership import Members
 from quorumlog.storage import format as layout
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log
 
@@ -167,7 +167,7 @@ class RaftLog:
         """Like `term_at`, but return None if corruption has made the term unreadable."""
         try:
             return self.term_at(index)
-        except Damaged:
+        except Corrupt:
             return None
 
     def first_index_of_term_at(self, index: int) -> int:

@@ -17,7 +17,7 @@ from typing import Final
 
 from quorumlog.proto.invariants import checked
 from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.state import StateFile
+from quorumlog.storage.snapshot import SnapshotFile
 
 WINDOW_BYTES_MAX: Final = 8 << 20  # sent and not yet durable there: about 60 ms of a fast disk
 LOST_HEARTBEATS: Final = 10  # a session loses nothing, but a slow link may take so long for a piece
@@ -42,7 +42,7 @@ class SnapshotProgress:
     in case a chunk or its reply was lost.
     """
 
-    def __init__(self, header: SegmentHeader, source: StateFile) -> None:
+    def __init__(self, header: SegmentHeader, source: SnapshotFile) -> None:
         self.header = header  # of the segment that the state begins
         self.source = source
         self.wanted: int | None = None  # position of the piece to send; None: wait for a reply

@@ -29,7 +29,7 @@ from quorumlog.proto.peer_pb2 import InstallSnapshot, PeerMessage, SnapshotReply
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.progress import Progress, SnapshotProgress, State
-from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed
+from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
 from quorumlog.storage.frame import BadFrame
 from quorumlog.storage.installation import Installation
 from quorumlog.storage.segment_header import SegmentHeader
@@ -59,7 +59,7 @@ class SnapshotSender:
 
     def _base_for(self, peer_id: str, progress: Progress) -> int:
         """Return the segment that the peer's log is to begin with."""
-        first, newest = self._log.first_index, self._log.newest_state
+        first, newest = self._log.first_index, self._log.newest_snapshot
         is_new = progress.next == 1 and self._members.is_learner(peer_id)
         return newest if is_new and newest > first and self._log.size_bytes >= self._long_bytes else first
 
@@ -86,7 +86,7 @@ class SnapshotSender:
                 piece = snapshot.source.read(position, CHUNK_BYTES)
                 snapshot.sent()
                 self._send(peer_id, snapshot, position, piece)
-        except Damaged as error:
+        except Corrupt as error:
             self._log.report(error)
             self._alarms.damage(error)
             progress.lack_snapshot()
@@ -104,7 +104,7 @@ class SnapshotSender:
 
     def _open(self, base: int) -> SnapshotProgress:
         assert base > 1, "nothing was dropped, and a peer lacks it"
-        return SnapshotProgress(self._log.header_of(base), self._log.open_state(base))
+        return SnapshotProgress(self._log.header_of(base), self._log.open_snapshot(base))
 
     def _send(self, peer_id: str, snapshot: SnapshotProgress, position: int, piece: bytes) -> None:
         header = snapshot.header

@@ -20,7 +20,7 @@ from typing import Final
 
 from quorumlog.raft.base.machine import Machine
 from quorumlog.raft.log import RaftLog
-from quorumlog.storage.errors import Damaged, StateLost
+from quorumlog.storage.errors import Corrupt, SnapshotLost
 from quorumlog.storage.format import KIND_MEMBERSHIP
 
 logger = logging.getLogger(__name__)
@@ -43,11 +43,11 @@ class SnapshotLoader:
         self._log = raft_log.log
         self._members = raft_log.members
         self._machine = machine
-        self._lost: StateLost | None = None  # by the last look
+        self._lost: SnapshotLost | None = None  # by the last look
         self.is_lost = False
 
     def restore(self) -> None:
-        """Restore the newest snapshot, if there is one. Raises StateLost if there is no peer to ask."""
+        """Restore the newest snapshot, if there is one. Raises SnapshotLost if there is no peer to ask."""
         found = self.look()
         if found is None:
             self._ask_peers()
@@ -59,8 +59,8 @@ class SnapshotLoader:
     def look(self) -> tuple[int, bytes | None] | None:
         """Return the newest snapshot and its base; None if all are lost."""
         try:
-            return self._log.load_state()
-        except StateLost as lost:
+            return self._log.load_snapshot()
+        except SnapshotLost as lost:
             self._lost, self.is_lost = lost, True
             return None
 
@@ -81,7 +81,7 @@ class SnapshotLoader:
                 f"{lost.reason}; no other node has a copy. If a backup of this directory has {lost.file}, "
                 "restore that one file: it never changes"
             )
-            raise StateLost(lost.file, lost.position, lost.entry, reason)
+            raise SnapshotLost(lost.file, lost.position, lost.entry, reason)
         logger.error("%s: inactive until %s can send a copy", self._lost, ", ".join(peers))
 
     def _find_members(self) -> None:
@@ -90,5 +90,5 @@ class SnapshotLoader:
         try:
             for index in log.indexes_of_kind(log.bases[-SEARCHED_SEGMENTS:][0], KIND_MEMBERSHIP):
                 self._members.appended(index, bytes(log.read(index).payload()))
-        except Damaged as damage:
-            log.report(damage)
+        except Corrupt as corruption:
+            log.report(corruption)

@@ -3,7 +3,7 @@
 Guarantees
 ----------
 - An entry that `durable_index` covers survives a kill and a power loss, at any moment.
-- A read returns the bytes that were appended, or raises `Damaged`. The log never serves a bad entry and never
+- A read returns the bytes that were appended, or raises `Corrupt`. The log never serves a bad entry and never
   truncates a good one: it distinguishes a torn write from disk corruption.
 - A full disk is an error that changes nothing. A failed sync stops the log permanently.
 - Replicas that append the same frames have the same files, byte for byte, except for the synced slots.
@@ -18,9 +18,9 @@ Structure
          │                                               └─ Watermark  durable up to      in the .log's header
          ├─ SealedSegments: the others, opened on first use
          ├─ Spare: the next one, preallocated
-         ├─ Fences: corrupt sealed files, until they are repaired
+         ├─ Quarantine: corrupt sealed files, until they are repaired
          ├─ DerivedFiles: offset indexes and snapshots   <base>.view, <base>.state
-         └─ ViewSet: offset -> batch, over all segments
+         └─ OffsetIndexSet: offset -> batch, over all segments
 
     Log is a hierarchy of three classes: LogReader reads entries; LogWriter appends, syncs and
     truncates; Log seals, drops, replaces and repairs whole segments.
@@ -28,12 +28,12 @@ Structure
     format.py        diagrams of all on-disk formats (docs/storage-format.md has an example)
     errors.py        the exception hierarchy
     files.py         the file system interface; tests/support/simulated_disk.py simulates it
-    frame.py         an entry as bytes; segment_header.py, manifest.py, state.py, view.py: the other formats
+    frame.py         an entry as bytes; other formats: segment_header, manifest, snapshot, offset_index
     opening.py       opening a directory; recovery.py: its last segment; scan.py: the end of that segment
     pending_sync.py  a sync in another thread; drop.py: retention; installation.py: snapshot installation
     check.py         verifies a sealed file against its neighbours; scrub.py: verifies all of them
     copy.py          replaces a corrupt sealed file with a peer's copy
-    front.py         backfills older segments from a peer
+    backfill.py      backfills older segments from a peer
     catalogue/       which file holds an offset or a time; loader.py: a lookup's disk reads, in a thread
     sealable.py      a finished segment, as a state machine hands it over to be sealed
     segment_sizes.py sizes of the sealed log files: no frequent operation walks over all segments

@@ -17,30 +17,30 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from quorumlog.proto.checksum import crc32c
-from quorumlog.storage.errors import CannotOpen, Damaged
+from quorumlog.storage.errors import CannotOpen, Corrupt
 from quorumlog.storage.files import File
 from quorumlog.storage.format import (
     FRAME_HEADER_BYTES,
     INDEX_HEADER_BYTES,
     INDEX_SLOT,
+    OFFSET_INDEX_DIRECTORY,
+    OFFSET_INDEX_HEADER_BYTES,
+    OFFSET_INDEX_ROW,
+    OFFSET_INDEX_ROW_NUMBER,
     SEGMENT_HEADER_BYTES,
+    SNAPSHOT_HEADER_BYTES,
     STAMP_POSITION,
     STARTS_SEGMENT,
-    STATE_HEADER_BYTES,
     SYNCED_SLOT,
     SYNCED_SLOT_POSITIONS,
-    VIEW_DIRECTORY,
-    VIEW_HEADER_BYTES,
-    VIEW_ROW,
-    VIEW_ROW_NUMBER,
 )
 from quorumlog.storage.frame import BadFrame, FrameHeader, check_link, parse_header
 from quorumlog.storage.index import Index
 from quorumlog.storage.manifest import LogIdentity
-from quorumlog.storage.sealed_view import ViewHeader
+from quorumlog.storage.sealed_offset_index import OffsetIndexHeader
 from quorumlog.storage.segment_header import SegmentHeader
+from quorumlog.storage.snapshot import SnapshotHeader
 from quorumlog.storage.stamp import STAMP_BYTES
-from quorumlog.storage.state import StateHeader
 
 PIECE_BYTES = 256 * 1024  # read at once
 # The cost of a frame beside its bytes: 10 us of Python take as long as reading so many bytes.
@@ -79,20 +79,20 @@ class Source:
         self.name = name
 
     def read(self, position: int, size: int) -> bytes:
-        """Return `size` bytes, fewer at the file's end. Raises Damaged."""
+        """Return `size` bytes, fewer at the file's end. Raises Corrupt."""
         try:
             return self.file.pread(size, position)
         except OSError as error:
-            raise self.damaged(position, f"cannot be read: {error}") from error
+            raise self.corrupt(position, f"cannot be read: {error}") from error
 
-    def damaged(self, position: int, reason: str, entry: int | None = None) -> Damaged:
+    def corrupt(self, position: int, reason: str, entry: int | None = None) -> Corrupt:
         """Return the error for a place in the file."""
-        return Damaged(self.name, position, entry, reason)
+        return Corrupt(self.name, position, entry, reason)
 
     def require(self, holds: bool, position: int, reason: str) -> None:
-        """Raise Damaged unless it holds."""
+        """Raise Corrupt unless it holds."""
         if not holds:
-            raise self.damaged(position, reason)
+            raise self.corrupt(position, reason)
 
     def sum_up(self, position: int, end: int) -> Generator[int, None, int]:
         """Return the crc32c of the bytes between two positions, or up to the file's end."""
@@ -105,7 +105,7 @@ class Source:
 
 
 class LogCheck:
-    """Verifies one log file. Iterate over `steps`, which may raise Damaged, before reading the results.
+    """Verifies one log file. Iterate over `steps`, which may raise Corrupt, before reading the results.
 
     - All bytes below `verified` have passed every check that the file alone allows.
     """
@@ -140,7 +140,7 @@ class LogCheck:
         return self.index_header + bytes(self._slots)
 
     def steps(self) -> Steps:
-        """Check the file. Raises Damaged, or CannotOpen of a file of another log or version."""
+        """Check the file. Raises Corrupt, or CannotOpen of a file of another log or version."""
         header = self._check_page()
         yield SEGMENT_HEADER_BYTES
         self.chain, term = header.previous_chain, header.previous_term
@@ -198,7 +198,7 @@ class LogCheck:
             raise self._bad(bad, start) from bad
         starts = bool(frame.flags & STARTS_SEGMENT)
         if starts != (self.count == 0):
-            raise self._source.damaged(
+            raise self._source.corrupt(
                 start, f"segment-start flag: expected {not starts}, got {starts}", index
             )
 
@@ -219,7 +219,7 @@ class LogCheck:
                 if left
                 else (f"payload crc: expected {frame.payload_crc:#010x}, got {crc:#010x}")
             )
-            raise self._source.damaged(start, reason, frame.index)
+            raise self._source.corrupt(start, reason, frame.index)
 
     def _take(self, frame: FrameHeader, start: int) -> int:
         slot = INDEX_SLOT.pack(start, frame.size, frame.term)
@@ -253,9 +253,9 @@ class LogCheck:
         cost, self._cost = self._cost, 0
         return cost
 
-    def _bad(self, bad: BadFrame, start: int) -> Damaged:
+    def _bad(self, bad: BadFrame, start: int) -> Corrupt:
         reason = f"{bad.field}: expected {bad.expected}, got {bad.actual}"
-        return self._source.damaged(start, reason, self.neighbours.base + self.count)
+        return self._source.corrupt(start, reason, self.neighbours.base + self.count)
 
 
 class FileCheck:
@@ -281,7 +281,7 @@ class FileCheck:
         return self.log.verified if self.log is not None else 0
 
     def step(self, budget: int) -> int:
-        """Go on for about so much, or to the end; return the cost. Raises Damaged."""
+        """Go on for about so much, or to the end; return the cost. Raises Corrupt."""
         spent = 0
         try:
             while spent < budget and not self.is_done:
@@ -290,7 +290,7 @@ class FileCheck:
                 spent += cost or 0
         except CannotOpen as error:
             # Whole, but of another cluster or version: a file of another log stands here.
-            raise self._source.damaged(0, str(error)) from error
+            raise self._source.corrupt(0, str(error)) from error
         self.cost += spent
         return spent
 
@@ -303,7 +303,7 @@ def without_slots(page: bytes) -> bytes:
 
 
 def check_index(source: Source, log: LogCheck) -> Steps:
-    """Compare an index with the log file that has passed `log`. Raises Damaged."""
+    """Compare an index with the log file that has passed `log`. Raises Corrupt."""
     header = log.index_header
     found = source.read(0, INDEX_HEADER_BYTES)
     source.require(found == header, 0, "header: does not match the log file")
@@ -313,31 +313,33 @@ def check_index(source: Source, log: LogCheck) -> Steps:
     source.require(crc == log.slots_crc, INDEX_HEADER_BYTES, "slots: do not match the log file")
 
 
-def check_view(source: Source, base: int, next_base: int) -> Steps:
-    """Check a view: of that segment, every byte covered by a sum, the parts without gaps. Raises Damaged."""
+def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
+    """Check a view: of that segment, every byte covered by a sum, the parts without gaps. Raises Corrupt."""
     size = source.file.size()
-    header = ViewHeader.decode(source.read(0, VIEW_HEADER_BYTES), size, source.name)
+    header = OffsetIndexHeader.decode(source.read(0, OFFSET_INDEX_HEADER_BYTES), size, source.name)
     found = header.base, header.next_base
     source.require(found == (base, next_base), 0, f"bases: expected {(base, next_base)}, got {found}")
-    end = VIEW_HEADER_BYTES + header.directory_bytes
-    directory, _ = header.split_directory(source.read(VIEW_HEADER_BYTES, header.directory_bytes), source.name)
+    end = OFFSET_INDEX_HEADER_BYTES + header.directory_bytes
+    directory, _ = header.split_directory(
+        source.read(OFFSET_INDEX_HEADER_BYTES, header.directory_bytes), source.name
+    )
     yield end
-    for _, _, count, first, next_offset, position, stated, _ in VIEW_DIRECTORY.iter_unpack(directory):
+    for _, _, count, first, next_offset, position, stated, _ in OFFSET_INDEX_DIRECTORY.iter_unpack(directory):
         source.require(position == end, end, f"tables: expected at {end}, got {position}")
-        end += count * VIEW_ROW.size
-        end += (next_offset - first) * VIEW_ROW_NUMBER.size
+        end += count * OFFSET_INDEX_ROW.size
+        end += (next_offset - first) * OFFSET_INDEX_ROW_NUMBER.size
         crc = yield from source.sum_up(position, end)
         source.require(crc == stated, position, f"tables crc: expected {stated:#010x}, got {crc:#010x}")
     source.require(end == size, end, f"size: expected {end}, got {size}")
 
 
-def check_state(source: Source, base: int) -> Steps:
-    """Check a state as of `base - 1`. Raises Damaged."""
-    header = StateHeader.decode(source.read(0, STATE_HEADER_BYTES), base, source.name)
-    yield STATE_HEADER_BYTES
-    size, expected = source.file.size(), STATE_HEADER_BYTES + header.size
+def check_snapshot(source: Source, base: int) -> Steps:
+    """Check a state as of `base - 1`. Raises Corrupt."""
+    header = SnapshotHeader.decode(source.read(0, SNAPSHOT_HEADER_BYTES), base, source.name)
+    yield SNAPSHOT_HEADER_BYTES
+    size, expected = source.file.size(), SNAPSHOT_HEADER_BYTES + header.size
     source.require(size == expected, 0, f"size: expected {expected}, got {size}")
-    crc = yield from source.sum_up(STATE_HEADER_BYTES, size)
+    crc = yield from source.sum_up(SNAPSHOT_HEADER_BYTES, size)
     source.require(
-        crc == header.crc, STATE_HEADER_BYTES, f"crc: expected {header.crc:#010x}, got {crc:#010x}"
+        crc == header.crc, SNAPSHOT_HEADER_BYTES, f"crc: expected {header.crc:#010x}, got {crc:#010x}"
     )

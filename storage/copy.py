@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.storage.errors import NoSpace, SyncFailed
-from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.files import NO_SPACE_ERRORS, SYNC_BYTES, File, write_all
+from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.watermark import write_stamp
 

@@ -6,8 +6,8 @@
       NotHere          an archive file has not yet been copied from another node
       KeyMissing       a batch needs an encryption key that is not here
       NotAuthentic     an encrypted batch was altered, checksums included
-      Damaged          a checksum or a structure is wrong; the file is fenced: fetch it from a peer
-        StateLost        the log begins later than entry 1, and no snapshot covers the earlier entries
+      Corrupt          a checksum or a structure is wrong; the file is fenced: fetch it from a peer
+        SnapshotLost        the log begins later than entry 1, and no snapshot covers the earlier entries
         Unreadable       the file cannot be opened now; it is not fenced: retry later
       SyncFailed       the content of the disk is unknown: end the process, never retry
         DirectoryGone    the log's directory was deleted or moved: writes would be lost
@@ -44,7 +44,7 @@ class NotHere(StorageError):
     """A file has not yet been copied from another node."""
 
 
-class Damaged(StorageError):
+class Corrupt(StorageError):
     """Durable data is corrupt. It is never truncated and never served."""
 
     def __init__(self, file: str, position: int, entry: int | None, reason: str) -> None:
@@ -56,11 +56,11 @@ class Damaged(StorageError):
         self.reason = reason  # field, expected, actual
 
 
-class StateLost(Damaged):
+class SnapshotLost(Corrupt):
     """Entries before the start of the log were deleted, and no snapshot that covers them is readable."""
 
 
-class Unreadable(Damaged):
+class Unreadable(Corrupt):
     """A file cannot be opened for lack of descriptors or memory.
 
     Readers wait as they do for a repair, but nothing is known to be wrong with the file.

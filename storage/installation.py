@@ -13,15 +13,15 @@ named after the new base is the new file if its temporary name does not exist.
 
 from __future__ import annotations
 
-from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed
+from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, File, replace_file, write_all
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.manifest import NAME as MANIFEST_NAME
 from quorumlog.storage.manifest import LogIdentity, Manifest
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
+from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from quorumlog.storage.spare import Spare, SpareFiles
-from quorumlog.storage.state import decode_state, encode_state
 
 PREFIX = "install"  # of the temporary names
 SUFFIXES = ("state", "log", "index")
@@ -46,9 +46,9 @@ class Installation:
         identity: LogIdentity,
         spare: Spare,
         header: SegmentHeader,
-        state: bytes,
+        snapshot: bytes,
     ) -> None:
-        """`spare` makes files under the names of `temporary_name`. `state` is as of header.base - 1."""
+        """`spare` makes files under the names of `temporary_name`. `snapshot` is as of header.base - 1."""
         self.header = header
         self.manifest = Manifest(
             header.base, header.ordinal, header.previous_term, header.previous_chain, is_installing=True
@@ -58,7 +58,7 @@ class Installation:
         self._directory = directory
         self._identity = identity
         self._spare = spare
-        self._state = encode_state(header.base, state)
+        self._snapshot = encode_snapshot(header.base, snapshot)
 
     def prepare(self) -> None:
         """Write everything and decide, in any thread.
@@ -66,8 +66,8 @@ class Installation:
         Raises NoSpace with the old log as it was, or SyncFailed.
         """
         try:
-            self._spare.check_room(len(self._state), urgent=False)
-            self._write_state()
+            self._spare.check_space(len(self._snapshot), urgent=False)
+            self._write_snapshot()
             self._spare.prepare(0, urgent=False)
             files = self._spare.take(self.header, self._identity)
             self._directory.sync()
@@ -78,12 +78,12 @@ class Installation:
             self._take_back()
             raise NoSpace(f"install of {self.header.base}: {error}") from error
         self.files = files
-        self._state = b""
+        self._snapshot = b""
 
-    def _write_state(self) -> None:
+    def _write_snapshot(self) -> None:
         file = self._directory.files.open(self._directory.path / temporary_name("state"), create=True)
-        file.allocate(0, len(self._state))  # a full disk is to be found here, not by the fsync
-        write_all(file, self._state, 0)
+        file.allocate(0, len(self._snapshot))  # a full disk is to be found here, not by the fsync
+        write_all(file, self._snapshot, 0)
         try:
             file.fsync()
         except OSError as error:
@@ -116,7 +116,7 @@ class Installation:
 def finish_install(directory: SegmentDirectory, identity: LogIdentity, manifest: Manifest) -> None:
     """Finish the installation that a flagged manifest records, from wherever it stopped.
 
-    Raises Damaged with nothing changed, or OSError.
+    Raises Corrupt with nothing changed, or OSError.
     """
     base = manifest.first_base
     temporary = {suffix: directory.path / temporary_name(suffix) for suffix in SUFFIXES}
@@ -136,7 +136,7 @@ def finish_install(directory: SegmentDirectory, identity: LogIdentity, manifest:
 def _check_new_files(
     directory: SegmentDirectory, identity: LogIdentity, manifest: Manifest, waiting: list[str]
 ) -> None:
-    """Check the new files before any old one goes. Raises Damaged."""
+    """Check the new files before any old one goes. Raises Corrupt."""
     base = manifest.first_base
 
     def opened(suffix: str) -> tuple[File, str]:
@@ -145,15 +145,15 @@ def _check_new_files(
             return directory.files.open(path, writable=False), path.name
         except FileNotFoundError as error:
             reason = f"the file is missing, and a snapshot at entry {base} is being installed"
-            raise Damaged(path.name, 0, None, reason) from error
+            raise Corrupt(path.name, 0, None, reason) from error
 
-    state, name = opened("state")
-    decode_state(state.pread(state.size(), 0), base, name)
+    snapshot, name = opened("state")
+    decode_snapshot(snapshot.pread(snapshot.size(), 0), base, name)
     log, name = opened("log")
     header = SegmentHeader.decode(log.pread(SEGMENT_HEADER_BYTES, 0), identity, base, name)
     expected = (manifest.first_ordinal, manifest.previous_term, manifest.previous_chain)
     if (header.ordinal, header.previous_term, header.previous_chain) != expected:
-        raise Damaged(name, 0, None, f"header: expected {manifest} as in the manifest, got {header}")
+        raise Corrupt(name, 0, None, f"header: expected {manifest} as in the manifest, got {header}")
 
 
 def write_manifest(directory: SegmentDirectory, identity: LogIdentity, manifest: Manifest) -> None:

@@ -8,28 +8,28 @@ from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
+from quorumlog.storage.backfill import Backfill
 from quorumlog.storage.check import Neighbours
 from quorumlog.storage.copy import Copy
 from quorumlog.storage.derived_files import DerivedFiles
 from quorumlog.storage.drop import Drop
-from quorumlog.storage.errors import Damaged, NoSpace, OutOfLog, StateLost, SyncFailed
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SnapshotLost, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, OsFiles
-from quorumlog.storage.front import Front
 from quorumlog.storage.installation import PREFIX as INSTALL_PREFIX
 from quorumlog.storage.installation import Installation, write_manifest
 from quorumlog.storage.log_options import LogOptions
 from quorumlog.storage.log_writer import LogWriter
 from quorumlog.storage.manifest import LogIdentity, Manifest
+from quorumlog.storage.offset_index import ActiveOffsetIndex
 from quorumlog.storage.opening import open_directory
 from quorumlog.storage.pending_sync import PendingSync
+from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.sealed_segments import SealedSegments
 from quorumlog.storage.segment import SegmentInfo, file_name, number_of
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.segment_sizes import SegmentSizes
 from quorumlog.storage.spare import Spare, empty_segment
-from quorumlog.storage.view import ActiveView
 from quorumlog.storage.watermark import write_stamp
 
 
@@ -40,8 +40,8 @@ class Log(LogWriter):
     repairs whole segments.
 
     One thread appends, truncates and finishes syncs; it begins and ends drops and installs. Any thread may
-    call `read*`, `term_at`, `open_view`, `seal`, `prepare_next`, `PendingSync.run` and the halves of Drop and
-    Installation; of `seal` and those halves one at a time.
+    call `read*`, `term_at`, `open_offset_index`, `seal`, `prepare_next`, `PendingSync.run` and the halves of
+    Drop and Installation; of `seal` and those halves one at a time.
     """
 
     @classmethod
@@ -56,7 +56,7 @@ class Log(LogWriter):
     ) -> Log:
         """Open the log of a group's directory, or make a new one if there is none and `create` is set.
 
-        Raises CannotOpen (Locked, WrongIdentity, UnknownVersion), Damaged if the end of the log
+        Raises CannotOpen (Locked, WrongIdentity, UnknownVersion), Corrupt if the end of the log
         cannot be found, NoSpace or SyncFailed. Damage that can be fenced is in `recovery.fenced`.
         """
         files = files or OsFiles()
@@ -67,7 +67,7 @@ class Log(LogWriter):
 
     # Sealing and retention
 
-    def seal(self, base: int, view: ActiveView | bytes, state: bytes | None) -> None:
+    def seal(self, base: int, offset_index: ActiveOffsetIndex | bytes, snapshot: bytes | None) -> None:
         """Write the view of segment `base`, and the state that the next segment begins with, if it has one.
 
         Everything in the segment is committed and applied, and the next one has begun. In any thread, one
@@ -79,71 +79,73 @@ class Log(LogWriter):
         assert number < len(bases), f"segment {base} is the active one"
         next_base = bases[number]
         assert self.durable_index >= next_base - 1, f"seal up to {next_base}: durable is {self.durable_index}"
-        data = view.to_bytes(next_base) if isinstance(view, ActiveView) else view
+        data = (
+            offset_index.to_bytes(next_base) if isinstance(offset_index, ActiveOffsetIndex) else offset_index
+        )
         try:
-            self._derived.write_view(base, data)
+            self._derived.write_offset_index(base, data)
         except SyncFailed as error:
             raise self._fail(error) from error
-        self._fences.lift(SealedFile(base, "view"))
-        if state is not None:
-            self.write_state(next_base, state)
+        self._quarantine.lift(SealedFile(base, "view"))
+        if snapshot is not None:
+            self.write_snapshot(next_base, snapshot)
 
-    def write_state(self, base: int, state: bytes) -> None:
+    def write_snapshot(self, base: int, snapshot: bytes) -> None:
         """Write the state as of `base - 1`, where `base` begins a segment. Raises NoSpace or SyncFailed."""
         assert number_of(self._bases, base) is not None, f"{base} is no segment's base"
         try:
-            self._derived.write_state(base, state)
+            self._derived.write_snapshot(base, snapshot)
         except SyncFailed as error:
             raise self._fail(error) from error
-        self._fences.lift(SealedFile(base, "state"))
+        self._quarantine.lift(SealedFile(base, "state"))
 
-    def load_state(self) -> tuple[int, bytes | None]:
+    def load_snapshot(self) -> tuple[int, bytes | None]:
         """Return the newest usable state and the base that it stands before: replay starts there.
 
         States that are damaged, or that lack the view of an earlier segment, are skipped: replay makes them
         again. (1, None): replay starts with entry 1.
 
-        Raises StateLost if the log begins later and has no state. Then states are fenced, so that a repair
+        Raises SnapshotLost if the log begins later and has no state. Then states are fenced, so that a repair
         fetches them: the newest usable one, and that of the first segment.
         """
-        for base in self._derived.usable_states(self._bases):
-            if SealedFile(base, "state") in self.fenced:
+        for base in self._derived.usable_snapshots(self._bases):
+            if SealedFile(base, "state") in self.quarantined:
                 continue
             try:
-                return base, self._derived.read_state(base)
-            except Damaged as damage:
-                self.report(damage)
+                return base, self._derived.read_snapshot(base)
+            except Corrupt as corruption:
+                self.report(corruption)
         if self.first_index != 1:
             reason = f"no usable snapshot, and the entries before {self.first_index} were deleted"
-            for base in (self.first_index, self._newest_with_state()):
-                self.report(Damaged(file_name(base, "state"), 0, None, "the file is missing"))
-            raise StateLost(file_name(self.first_index, "state"), 0, None, reason)
+            for base in (self.first_index, self._newest_with_snapshot()):
+                self.report(Corrupt(file_name(base, "state"), 0, None, "the file is missing"))
+            raise SnapshotLost(file_name(self.first_index, "state"), 0, None, reason)
         return 1, None
 
-    def _newest_with_state(self) -> int:
+    def _newest_with_snapshot(self) -> int:
         """Return the newest segment that begins with a state, whether or not that is lost, and is usable."""
         usable = self._bases[: bisect_right(self._bases, self._derived.last_usable(self._bases))]
         for before, base in reversed(list(pairwise(usable))):
-            with suppress(Damaged):
-                if self.open_view(before).is_before_state:
+            with suppress(Corrupt):
+                if self.open_offset_index(before).is_before_snapshot:
                     return base
         return self.first_index
 
-    def miss_state(self, base: int) -> None:
+    def report_missing_snapshot(self, base: int) -> None:
         """Fence the state as of `base - 1` if it is lost, so that it is repaired.
 
         A state that is only not written yet has no newer one; and not every segment begins with one.
         """
-        if base < self._derived.newest_state and not self._derived.has_state(base):
-            self.report(Damaged(file_name(base, "state"), 0, None, "the file is missing"))
+        if base < self._derived.newest_snapshot and not self._derived.has_snapshot(base):
+            self.report(Corrupt(file_name(base, "state"), 0, None, "the file is missing"))
 
-    def begin_with(self, header: SegmentHeader, state: bytes) -> None:
+    def begin_with(self, header: SegmentHeader, snapshot: bytes) -> None:
         """Take the state that a segment of this log begins with, and drop the segments before it.
 
         For a log whose own states are lost. Raises NoSpace with the log as it was, or SyncFailed.
         """
         assert self.holds_segment(header), f"{header} is no segment of this log"
-        self.write_state(header.base, state)
+        self.write_snapshot(header.base, snapshot)
         self.drop_before(header.base)
 
     def drop_before(self, base: int) -> None:
@@ -167,7 +169,7 @@ class Log(LogWriter):
         number = number_of(self._bases, base)
         assert number is not None, f"{base} is no segment's base"
         assert number > 0, f"nothing stands before {base}"
-        assert self._derived.has_state(base), f"segment {base} has no state to start from"
+        assert self._derived.has_snapshot(base), f"segment {base} has no state to start from"
         header = self.header_of(base)
         manifest = replace(
             self._manifest,
@@ -183,43 +185,43 @@ class Log(LogWriter):
         self._manifest = drop.manifest
         self._bases = self._bases[len(drop.bases) :]
         assert self._bases[0] == drop.manifest.first_base
-        self.views.forget_before(drop.manifest.first_base)
+        self.offset_indexes.forget_before(drop.manifest.first_base)
         for base in drop.bases:
             self._sealed.drop(base)
             self._sizes.remove(base)
-            self._fences.forget(base)
+            self._quarantine.forget(base)
 
     # Growing at the beginning
 
-    def begin_front(self) -> Front:
-        """Return the segments before the first one, of which there are none yet. Raises Damaged."""
-        return Front(self._directory, self._identity, self.header_of(self.first_index))
+    def begin_backfill(self) -> Backfill:
+        """Return the segments before the first one, of which there are none yet. Raises Corrupt."""
+        return Backfill(self._directory, self._identity, self.header_of(self.first_index))
 
-    def join(self, front: Front) -> None:
+    def join(self, backfill: Backfill) -> None:
         """Let the log begin with older segments. They are whole, and all of their files are durable.
 
         Raises OutOfLog if the log begins elsewhere by now, NoSpace with nothing changed, or SyncFailed.
         """
         self._check_usable()
-        assert front.is_whole, f"segment {front.oldest.base} has no state to start from"
-        if front.joins != self.first_index:
-            raise OutOfLog(front.joins, self.first_index, self.last_index)
-        manifest = front.manifest(self._manifest)
+        assert backfill.is_whole, f"segment {backfill.oldest.base} has no state to start from"
+        if backfill.joins != self.first_index:
+            raise OutOfLog(backfill.joins, self.first_index, self.last_index)
+        manifest = backfill.manifest(self._manifest)
         self._write_manifest(manifest, self._identity)
         self._manifest = manifest
-        for base, size in front.sizes.items():
+        for base, size in backfill.sizes.items():
             self._sizes.put(base, size)
-        self._derived.joined(front.sizes, front.states)
-        self._bases = (*sorted(front.sizes), *self._bases)
+        self._derived.joined(backfill.sizes, backfill.snapshots)
+        self._bases = (*sorted(backfill.sizes), *self._bases)
 
     # Replacing the log
 
-    def install(self, header: SegmentHeader, state: bytes) -> None:
+    def install(self, header: SegmentHeader, snapshot: bytes) -> None:
         """Replace the log by a state and an empty segment that follows it: all steps of `begin_install`.
 
         Raises NoSpace with nothing changed, or SyncFailed.
         """
-        installation = self.begin_install(header, state)
+        installation = self.begin_install(header, snapshot)
         try:
             installation.prepare()
             self.switch_to(installation)
@@ -228,17 +230,17 @@ class Log(LogWriter):
             raise self._fail(error) from error
         self.end_install(installation)
 
-    def begin_install(self, header: SegmentHeader, state: bytes) -> Installation:
-        """Return the install of `state`, as of header.base - 1, and of an empty segment with that header.
+    def begin_install(self, header: SegmentHeader, snapshot: bytes) -> Installation:
+        """Return the install of `snapshot`, as of header.base - 1, and of an empty segment with that header.
 
         Run `prepare`, call `switch_to`, run `finish`, call `end_install`. From now to the end nothing is
         appended, synced, sealed or dropped, and no sync is under way.
         """
         self._check_usable()
         assert not self._syncs, "an install during a sync"
-        assert header.base > max(self._derived.newest_state, 1), f"install of {header.base} goes back"
+        assert header.base > max(self._derived.newest_snapshot, 1), f"install of {header.base} goes back"
         spare = Spare(self._directory, self._options, INSTALL_PREFIX)
-        return Installation(self._directory, self._identity, spare, header, state)
+        return Installation(self._directory, self._identity, spare, header, snapshot)
 
     def switch_to(self, installation: Installation) -> None:
         """Read the new log from now on. The state machine begins new views with the state."""
@@ -252,13 +254,13 @@ class Log(LogWriter):
         self._bases = (header.base,)
         self._sizes = SegmentSizes({})
         self._derived = DerivedFiles(self._directory, set(), {header.base})
-        self._fences.clear()
+        self._quarantine.clear()
         self._sealed = SealedSegments(
-            self._directory, self._identity, self._options.open_segments, self._fences
+            self._directory, self._identity, self._options.open_segments, self._quarantine
         )
         self.durable_index = header.base - 1
         self._truncations += 2  # a reader may find bytes gone, which is no damage
-        self.views.clear()
+        self.offset_indexes.clear()
 
     def end_install(self, installation: Installation) -> None:
         """All files have their names: use the log again."""
@@ -277,9 +279,9 @@ class Log(LogWriter):
         """The free disk space beyond the reserve; negative within it."""
         return self._directory.files.free_bytes(self._directory.path) - self._options.reserve_bytes
 
-    def check_room(self, size: int) -> None:
+    def check_space(self, size: int) -> None:
         """Raise NoSpace if `size` more bytes would touch the reserve."""
-        self._spare.check_room(size, urgent=False)
+        self._spare.check_space(size, urgent=False)
 
     def begin_copy(self, file: SealedFile) -> Copy:
         """Return an empty copy that is to replace a sealed file. Raises NoSpace or SyncFailed."""
@@ -308,14 +310,14 @@ class Log(LogWriter):
         if file.suffix == "log":
             self._sizes.put(file.base, copy.size)
         elif file.suffix == "state":
-            self._derived.found_state(file.base)  # it may have been missing since before the start
-        self.lift_fence(file)
+            self._derived.add_snapshot(file.base)  # it may have been missing since before the start
+        self.release_from_quarantine(file)
 
-    def lift_fence(self, file: SealedFile) -> None:
+    def release_from_quarantine(self, file: SealedFile) -> None:
         """The file has passed a check from end to end: open it again for the next reader."""
         self._sealed.drop(file.base)
-        self.views.forget(file.base)
-        self._fences.lift(file)
+        self.offset_indexes.forget(file.base)
+        self._quarantine.lift(file)
 
     # A copy
 
@@ -353,7 +355,7 @@ class Log(LogWriter):
         if self._is_closed:
             return
         try:
-            if self._failure is None and not self.recovery.fenced and not self._is_installing:
+            if self._failure is None and not self.recovery.quarantined and not self._is_installing:
                 self._close_cleanly()
         except OSError as error:
             raise self._fail(error) from error

@@ -19,33 +19,33 @@ from quorumlog.storage.check import (
     Neighbours,
     Source,
     check_index,
-    check_state,
-    check_view,
+    check_offset_index,
+    check_snapshot,
 )
 from quorumlog.storage.derived_files import DerivedFiles
-from quorumlog.storage.errors import Damaged, OutOfLog
-from quorumlog.storage.fences import Fences, SealedFile
+from quorumlog.storage.errors import Corrupt, OutOfLog
 from quorumlog.storage.files import File, opening_to_read, read_exactly
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log_options import LogOptions
 from quorumlog.storage.manifest import LogIdentity, Manifest
+from quorumlog.storage.offset_index_set import OffsetIndexSet
 from quorumlog.storage.opening import LogParts
+from quorumlog.storage.quarantine import Quarantine, SealedFile
 from quorumlog.storage.recovery import Recovery
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 from quorumlog.storage.sealed_segments import SealedSegments
-from quorumlog.storage.sealed_view import SealedView
 from quorumlog.storage.segment import Segment, SegmentInfo, file_name, number_of
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.segment_sizes import SegmentSizes
-from quorumlog.storage.state import StateFile
-from quorumlog.storage.view_set import ViewSet
+from quorumlog.storage.snapshot import SnapshotFile
 
 
 class LogReader:
     """Read access to a log. LogWriter and Log add the write operations.
 
     - Entries run from `first_index` to `last_index` without gaps; each continues the previous entry's chain.
-    - Reads return only verified bytes. `damage` records every corrupt location that they find.
+    - Reads return only verified bytes. `corruption` records every corrupt location that they find.
     """
 
     def __init__(
@@ -56,19 +56,19 @@ class LogReader:
         self._identity = identity
         self._options = options
         self.recovery: Recovery = opened.recovery
-        self.damage: list[Damaged] = list(opened.recovery.fenced)  # all damage found so far
+        self.corruptions: list[Corrupt] = list(opened.recovery.quarantined)  # all damage found so far
         self._manifest: Manifest = opened.manifest
         self._active: ActiveSegment = opened.active
         self._bases: tuple[int, ...] = opened.bases  # ascending, the active one last; replaced, never changed
         self._sizes = SegmentSizes(opened.sizes)  # of sealed log files
-        self._derived = DerivedFiles(directory, opened.views, opened.states)
-        self._fences = Fences(self.damage, self._is_sealed)
-        self._sealed = SealedSegments(directory, identity, options.open_segments, self._fences)
+        self._derived = DerivedFiles(directory, opened.offset_indexes, opened.snapshots)
+        self._quarantine = Quarantine(self.corruptions, self._is_sealed)
+        self._sealed = SealedSegments(directory, identity, options.open_segments, self._quarantine)
         self._truncations = 0  # begun and ended: odd while one is under way
         archived = SegmentDirectory(directory.files, directory.path.parent / "archive")
-        self.archive = Archive(archived, self._fences)
+        self.archive = Archive(archived, self._quarantine)
         self.archive.look()
-        self.views = ViewSet(self)
+        self.offset_indexes = OffsetIndexSet(self)
 
     # Content
 
@@ -129,17 +129,17 @@ class LogReader:
         """Raft indexes of the segments' first entries, ascending; the active one's last."""
         return self._bases
 
-    def has_view(self, base: int) -> bool:
+    def has_offset_index(self, base: int) -> bool:
         """Whether the segment's view is on disk."""
-        return self._derived.has_view(base)
+        return self._derived.has_offset_index(base)
 
     def header_of(self, base: int) -> SegmentHeader:
-        """Return the header of the segment `base`; a fence does not matter. Raises Damaged or OutOfLog."""
+        """Return the header of the segment `base`; a fence does not matter. Raises Corrupt or OutOfLog."""
         active, bases = self._active, self._bases
         return self._header_of(bases, self._number_of(bases, base), active)
 
     def holds_segment(self, header: SegmentHeader) -> bool:
-        """Whether a segment here has that header, and so follows the same entries. Raises Damaged."""
+        """Whether a segment here has that header, and so follows the same entries. Raises Corrupt."""
         return number_of(self._bases, header.base) is not None and self.header_of(header.base) == header
 
     def _number_of(self, bases: tuple[int, ...], base: int) -> int:
@@ -149,24 +149,24 @@ class LogReader:
             raise OutOfLog(base, self.first_index, self.last_index)
         return number
 
-    def open_state(self, base: int) -> StateFile:
-        """Open the state as of `base - 1`, to be read piece by piece. Raises Damaged."""
-        self._fences.check(base, "state")
-        return self._derived.open_state(base)
+    def open_snapshot(self, base: int) -> SnapshotFile:
+        """Open the state as of `base - 1`, to be read piece by piece. Raises Corrupt."""
+        self._quarantine.check(base, "state")
+        return self._derived.open_snapshot(base)
 
     @property
-    def newest_state(self) -> int:
+    def newest_snapshot(self) -> int:
         """Base of the newest segment that begins with a state here; 0: there is none."""
-        return self._derived.newest_state
+        return self._derived.newest_snapshot
 
-    def has_state(self, base: int) -> bool:
+    def has_snapshot(self, base: int) -> bool:
         """Whether the state as of `base - 1` is on disk."""
-        return self._derived.has_state(base)
+        return self._derived.has_snapshot(base)
 
     @property
-    def fenced(self) -> Mapping[SealedFile, Damaged]:
+    def quarantined(self) -> Mapping[SealedFile, Corrupt]:
         """The damaged sealed files, each with the damage that was found first."""
-        return self._fences.fenced
+        return self._quarantine.quarantined
 
     def is_sealed(self, index: int) -> bool:
         """Whether an entry stands, or stood, in a segment that is not written to any more."""
@@ -175,7 +175,7 @@ class LogReader:
     def term_at(self, index: int) -> int | None:
         """Return the term of an entry, or of the one before the first; None for any other. No file is read.
 
-        A fence does not matter: an index has its own checksums. Raises Damaged if a sealed segment's
+        A fence does not matter: an index has its own checksums. Raises Corrupt if a sealed segment's
         index is lost and its log is not intact either.
         """
         if index == self._manifest.first_base - 1:
@@ -184,7 +184,7 @@ class LogReader:
         if index == active.base - 1:
             return active.header.previous_term
         try:
-            segment = self._locate(index, fenced=True)
+            segment = self._locate(index, quarantined=True)
         except OutOfLog:
             return None
         return segment.term_at(index)
@@ -192,43 +192,43 @@ class LogReader:
     # Reading
 
     def read(self, index: int) -> Frame:
-        """Return one entry, verified. Raises Damaged or OutOfLog."""
+        """Return one entry, verified. Raises Corrupt or OutOfLog."""
         truncations = self._truncations
         segment = self._locate(index)
         try:
             return segment.read(index)
-        except Damaged as damage:
-            self._note(damage, truncations, index)
+        except Corrupt as corruption:
+            self._note(corruption, truncations, index)
             raise
 
     def read_raw(self, first: int, max_bytes: int) -> tuple[bytes, int]:
         """Return the bytes of whole frames from entry `first` on, and how many they are.
 
         As many as fit into `max_bytes` and stand in one segment, but at least one; each verified.
-        Raises Damaged or OutOfLog.
+        Raises Corrupt or OutOfLog.
         """
         truncations = self._truncations
         segment = self._locate(first)
         try:
             return segment.read_raw(first, max_bytes)
-        except Damaged as damage:
-            self._note(damage, truncations, first)
+        except Corrupt as corruption:
+            self._note(corruption, truncations, first)
             raise
 
     def indexes_of_kind(self, first: int, kind: int) -> list[int]:
         """Return the indexes of the entries of that kind from `first` to the end, by their headers alone.
 
-        Raises Damaged or OutOfLog.
+        Raises Corrupt or OutOfLog.
         """
         found: list[int] = []
         while first <= self.last_index:
-            segment = self._locate(first, fenced=True)  # headers are verified, each by its own sum
+            segment = self._locate(first, quarantined=True)  # headers are verified, each by its own sum
             number = bisect_right(self._bases, first)
             last = self._bases[number] - 1 if number < len(self._bases) else self.last_index
             try:
                 found.extend(segment.indexes_of_kind(first, kind, last))
-            except Damaged as damage:
-                self.report(damage)
+            except Corrupt as corruption:
+                self.report(corruption)
                 raise
             first = last + 1
         return found
@@ -236,56 +236,56 @@ class LogReader:
     def read_body(self, base: int, position: int, size: int) -> bytes:
         """Return bytes of a segment's log file, whose crc the caller verifies.
 
-        Raises Damaged or OutOfLog.
+        Raises Corrupt or OutOfLog.
         """
         try:
             if base >= self._active.base or self._sealed.if_open(base) is not None:
                 return self._segment(base).read_body(position, size)
             # Opening the segment would load its index, which may be megabytes for one record.
             self._number_of(self._bases, base)
-            self._fences.check(base, "log")
+            self._quarantine.check(base, "log")
             with self._reading_log(base):
                 file = self._directory.files.open(self._directory.file(base, "log"), writable=False)
             return read_exactly(file, file_name(base, "log"), position, size)
-        except Damaged as damage:
-            self.report(damage)
+        except Corrupt as corruption:
+            self.report(corruption)
             raise
 
     def read_cached(self, base: int, position: int, size: int) -> bytes | None:
-        """As `read_body`, if that needs no disk access; None otherwise. Raises Damaged."""
+        """As `read_body`, if that needs no disk access; None otherwise. Raises Corrupt."""
         if base == self._active.base:
             return self._active.store.file.pread_cached(size, position)
         segment = self._sealed.if_open(base) if base >= self._bases[0] else None
         if segment is None:
             return None
-        self._fences.check(base, "log")
+        self._quarantine.check(base, "log")
         return segment.store.file.pread_cached(size, position)
 
-    def open_view(self, base: int) -> SealedView:
-        """Map a sealed segment's view. Raises Damaged, or OutOfLog if it was dropped."""
-        self._fences.check(base, "view")
+    def open_offset_index(self, base: int) -> SealedOffsetIndex:
+        """Map a sealed segment's view. Raises Corrupt, or OutOfLog if it was dropped."""
+        self._quarantine.check(base, "view")
         try:
-            return self._derived.open_view(base, self.report)
-        except Damaged as damage:
+            return self._derived.open_offset_index(base, self.report)
+        except Corrupt as corruption:
             if base < self.first_index:
-                raise OutOfLog(base, self.first_index, self.last_index) from damage
-            self.report(damage)
+                raise OutOfLog(base, self.first_index, self.last_index) from corruption
+            self.report(corruption)
             raise
 
     @property
-    def on_fenced(self) -> list[Callable[[], None]]:
+    def on_quarantined(self) -> list[Callable[[], None]]:
         """Called when a file has been fenced, on the thread that found the damage."""
-        return self._fences.on_fenced
+        return self._quarantine.on_quarantined
 
-    def report(self, damage: Damaged) -> None:
+    def report(self, corruption: Corrupt) -> None:
         """Remember damage that a reader found, and fence the file if it is sealed."""
-        self._fences.report(damage)
+        self._quarantine.report(corruption)
 
     def _is_sealed(self, file: SealedFile) -> bool:
         """Whether the file is final. States and archive files are from the start."""
         if file.suffix == "data":
             return self.archive.has_file(file)
-        if self.recovery.fenced:
+        if self.recovery.quarantined:
             return False  # with segments missing, it is unknown which files belong together
         bases = self._bases
         is_here = number_of(bases, file.base) is not None
@@ -299,9 +299,9 @@ class LogReader:
             return False
         match file.suffix:
             case "view":
-                return self._derived.has_view(file.base)
+                return self._derived.has_offset_index(file.base)
             case "state":
-                return self._derived.has_state(file.base)
+                return self._derived.has_snapshot(file.base)
             case "index":
                 # It may be missing: it is made again when it is needed.
                 return self._directory.files.exists(self._directory.file(file.base, "index"))
@@ -316,7 +316,7 @@ class LogReader:
     def neighbours_of(self, base: int, *, whole: bool = True) -> Neighbours:
         """Return the place of a sealed segment, according to the segments beside it.
 
-        Raises OutOfLog if it is none, Damaged if the header of the one after it cannot be read; unless
+        Raises OutOfLog if it is none, Corrupt if the header of the one after it cannot be read; unless
         `whole`, that part is left out then.
         """
         active, bases = self._active, self._bases
@@ -327,7 +327,7 @@ class LogReader:
         try:
             after = self._header_of(bases, number + 1, active)
             end, ordinal = (after.previous_term, after.previous_chain), after.ordinal - 1
-        except Damaged:
+        except Corrupt:
             if whole:
                 raise
         manifest = self._manifest
@@ -347,7 +347,7 @@ class LogReader:
     ) -> FileCheck:
         """Return a check of a sealed file as it is on disk, or of a `copy` that is to replace it.
 
-        That of an index needs the finished check of its `log`; `whole`: see neighbours_of. Raises Damaged,
+        That of an index needs the finished check of its `log`; `whole`: see neighbours_of. Raises Corrupt,
         OutOfLog.
         """
         if file.suffix == "data":
@@ -359,7 +359,7 @@ class LogReader:
                 path = self._directory.file(file.base, file.suffix)
                 opened = copy or self._directory.files.open(path, writable=False)
         except FileNotFoundError as error:
-            raise Damaged(file.name, 0, None, "the file is missing") from error
+            raise Corrupt(file.name, 0, None, "the file is missing") from error
         source = Source(opened, file.name)
         match file.suffix:
             case "log":
@@ -370,9 +370,9 @@ class LogReader:
                 assert log is not None, "an index is compared with its log"
                 return FileCheck(source, check_index(source, log))
             case "view":
-                return FileCheck(source, check_view(source, file.base, self._base_after(file.base)))
+                return FileCheck(source, check_offset_index(source, file.base, self._base_after(file.base)))
             case _:
-                return FileCheck(source, check_state(source, file.base))
+                return FileCheck(source, check_snapshot(source, file.base))
 
     def _base_after(self, base: int) -> int:
         bases = self._bases
@@ -386,36 +386,38 @@ class LogReader:
             with opening_to_read(file_name(bases[number], "log")):
                 return self._sealed.header_of(bases, number, active)
         except FileNotFoundError as error:
-            raise Damaged(file_name(bases[number], "log"), 0, None, "the file is missing") from error
+            raise Corrupt(file_name(bases[number], "log"), 0, None, "the file is missing") from error
         except OSError as error:
-            raise Damaged(file_name(bases[number], "log"), 0, None, f"cannot be read: {error}") from error
+            raise Corrupt(file_name(bases[number], "log"), 0, None, f"cannot be read: {error}") from error
 
-    def _note(self, damage: Damaged, truncations: int, index: int) -> None:
+    def _note(self, corruption: Corrupt, truncations: int, index: int) -> None:
         """Report damage, unless a truncation cut the entry while it was read: then it is gone."""
         if truncations % 2 or truncations != self._truncations:
-            raise OutOfLog(index, self.first_index, self.last_index) from damage
-        self.report(damage)
+            raise OutOfLog(index, self.first_index, self.last_index) from corruption
+        self.report(corruption)
 
-    def _locate(self, index: int, *, fenced: bool = False) -> Segment:
-        """Return the segment that holds an entry, a fenced one only if asked. Raises OutOfLog or Damaged."""
+    def _locate(self, index: int, *, quarantined: bool = False) -> Segment:
+        """Return the segment that holds an entry, a fenced one only if asked. Raises OutOfLog or Corrupt."""
         truncations = self._truncations
         active = self._active
         if active.base <= index <= active.last_index:
             return active
         bases = self._bases
         number = bisect_right(bases, index) - 1
-        if number == len(bases) - 1 and self.recovery.fenced:
+        if number == len(bases) - 1 and self.recovery.quarantined:
             # It may have been there: behind a bad header there is no telling.
-            raise self.recovery.fenced[-1]
+            raise self.recovery.quarantined[-1]
         if number < 0 or number == len(bases) - 1:
             raise OutOfLog(index, self.first_index, self.last_index)
-        if not fenced:
-            self._fences.check(bases[number], "log")
+        if not quarantined:
+            self._quarantine.check(bases[number], "log")
         segment = self._get_sealed(bases, number, active)
         if index > segment.last_index:
-            damage = Damaged(segment.name, segment.end_of(segment.last_index), index, "the entry is missing")
-            self._note(damage, truncations, index)
-            raise damage
+            corruption = Corrupt(
+                segment.name, segment.end_of(segment.last_index), index, "the entry is missing"
+            )
+            self._note(corruption, truncations, index)
+            raise corruption
         return segment
 
     def _segment(self, base: int) -> Segment:
@@ -424,7 +426,7 @@ class LogReader:
             return active
         bases = self._bases
         number = self._number_of(bases, base)
-        self._fences.check(base, "log")
+        self._quarantine.check(base, "log")
         return self._get_sealed(bases, number, active)
 
     def _get_sealed(self, bases: tuple[int, ...], number: int, active: ActiveSegment) -> Segment:
@@ -442,10 +444,10 @@ class LogReader:
         except FileNotFoundError as error:
             if number_of(self._bases, base) is None:
                 raise OutOfLog(base, self.first_index, self.last_index) from error
-            damage = Damaged(file_name(base, "log"), 0, base, "the file is missing")
-            self.report(damage)
-            raise damage from error
+            corruption = Corrupt(file_name(base, "log"), 0, base, "the file is missing")
+            self.report(corruption)
+            raise corruption from error
         except OSError as error:
-            damage = Damaged(file_name(base, "log"), 0, None, f"cannot be read: {error}")
-            self.report(damage)
-            raise damage from error
+            corruption = Corrupt(file_name(base, "log"), 0, None, f"cannot be read: {error}")
+            self.report(corruption)
+            raise corruption from error

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.storage.errors import Damaged, UnknownVersion, WrongIdentity
+from quorumlog.storage.errors import Corrupt, UnknownVersion, WrongIdentity
 from quorumlog.storage.format import (
     DIRECTORY_ID_BYTES,
     INSTALLING,
@@ -87,18 +87,18 @@ class Manifest:
 
     @classmethod
     def decode(cls, data: bytes, identity: LogIdentity) -> Manifest:
-        """Read the file's bytes. Raises Damaged, UnknownVersion or WrongIdentity."""
+        """Read the file's bytes. Raises Corrupt, UnknownVersion or WrongIdentity."""
         is_first_version = len(data) == MANIFEST_1.size + SUM.size
         layout = MANIFEST_1 if is_first_version else MANIFEST
         if len(data) != layout.size + SUM.size:
-            raise Damaged(NAME, 0, None, f"size: expected {MANIFEST_BYTES}, got {len(data)}")
+            raise Corrupt(NAME, 0, None, f"size: expected {MANIFEST_BYTES}, got {len(data)}")
         magic, version, flags, _, cluster_id, group, ordinal, base, term, chain, *more = layout.unpack_from(
             data
         )
         (stated,) = SUM.unpack_from(data, layout.size)
         actual = masked(crc32c(data[: layout.size]))
         if magic != MANIFEST_MAGIC or stated != actual:
-            raise Damaged(
+            raise Corrupt(
                 NAME,
                 0,
                 None,
@@ -119,5 +119,5 @@ class Manifest:
             identity.directory_id,
         ):
             reason = f"directory id: expected {identity.directory_id.hex()}, got {directory_id.hex()}"
-            raise Damaged(NAME, 0, None, reason)
+            raise Corrupt(NAME, 0, None, reason)
         return cls(base, ordinal, term, chain, bool(flags & INSTALLING), data_first, directory_id)

@@ -12,7 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from quorumlog.storage.active_segment import ActiveSegment
-from quorumlog.storage.errors import Damaged, Locked, NoSpace, SyncFailed
+from quorumlog.storage.errors import Corrupt, Locked, NoSpace, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, Lock, read_file, replace_file
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.installation import finish_install
@@ -37,8 +37,8 @@ class LogParts:
     active: ActiveSegment
     bases: tuple[int, ...]
     sizes: dict[int, int]  # of sealed log files
-    views: set[int]
-    states: set[int]
+    offset_indexes: set[int]
+    snapshots: set[int]
 
 
 def open_directory(
@@ -86,14 +86,16 @@ class _Opening:
         self._remove_unwanted(listing, manifest.first_base)
         bases = tuple(sorted(listing.logs))
         self._check_ends(bases, listing, manifest)
-        covered = max(listing.states, default=1) - 1
+        covered = max(listing.snapshots, default=1) - 1
         last = LastSegment(self._directory, self._identity, bases[-1], covered, self._recovery)
         active = last.open(options)
         self._check_count(bases, manifest, active.header)
-        if len(bases) > 1 and not self._recovery.fenced:
+        if len(bases) > 1 and not self._recovery.quarantined:
             announce_last(self._directory, bases[-2])
         del listing.logs[active.base]
-        return LogParts(self._recovery, manifest, active, bases, listing.logs, listing.views, listing.states)
+        return LogParts(
+            self._recovery, manifest, active, bases, listing.logs, listing.offset_indexes, listing.snapshots
+        )
 
     def _manifest(self, listing: Listing) -> Manifest:
         data = read_file(self._files, self._group / MANIFEST_NAME)
@@ -103,19 +105,19 @@ class _Opening:
                 replace_file(self._files, self._group / MANIFEST_NAME, manifest.encode(self._identity))
             return manifest
         if not self._create:
-            raise Damaged(MANIFEST_NAME, 0, None, "the file is missing, but the directory is not new")
+            raise Corrupt(MANIFEST_NAME, 0, None, "the file is missing, but the directory is not new")
         manifest = Manifest.initial(self._identity)
         if not listing.logs:
             self._make_first_segment(listing, manifest)
         elif not self._is_new(listing):
-            raise Damaged(MANIFEST_NAME, 0, None, "the file is missing, but the log is not empty")
+            raise Corrupt(MANIFEST_NAME, 0, None, "the file is missing, but the log is not empty")
         # Last: once there is a manifest, a log without segments is a damaged one.
         replace_file(self._files, self._group / MANIFEST_NAME, manifest.encode(self._identity))
         return manifest
 
     def _make_first_segment(self, listing: Listing, manifest: Manifest) -> None:
-        if listing.states or listing.views:
-            raise Damaged(MANIFEST_NAME, 0, None, "manifest and log files are missing")
+        if listing.snapshots or listing.offset_indexes:
+            raise Corrupt(MANIFEST_NAME, 0, None, "manifest and log files are missing")
         header = SegmentHeader(1, manifest.previous_term, manifest.previous_chain, 0, 1)
         temporary = self._directory.path / LOG_NAME
         write_first_page(self._files.open(temporary, create=True), header, self._identity)
@@ -126,12 +128,14 @@ class _Opening:
 
     def _is_new(self, listing: Listing) -> bool:
         """Whether a crash came between making the first segment and the manifest."""
-        return listing.logs == {1: SEGMENT_HEADER_BYTES} and not listing.states and not listing.views
+        return (
+            listing.logs == {1: SEGMENT_HEADER_BYTES} and not listing.snapshots and not listing.offset_indexes
+        )
 
     def _remove_unwanted(self, listing: Listing, first_base: int) -> None:
         """Finish what a crash left half-done: retention, a truncation, an unfinished file."""
         doomed = [self._directory.path / name for name in listing.leftovers]
-        by_suffix = {"index": listing.indexes, "view": listing.views, "state": listing.states}
+        by_suffix = {"index": listing.indexes, "view": listing.offset_indexes, "state": listing.snapshots}
         for base in sorted(base for base in listing.logs if base < first_base):
             doomed.append(self._directory.file(base, "log"))
             del listing.logs[base]
@@ -150,14 +154,14 @@ class _Opening:
     def _check_ends(self, bases: tuple[int, ...], listing: Listing, manifest: Manifest) -> None:
         if not bases or bases[0] != manifest.first_base:
             name = file_name(manifest.first_base, "log")
-            raise Damaged(name, 0, manifest.first_base, "the log's first segment is missing")
-        for base in sorted(listing.views | listing.states):
+            raise Corrupt(name, 0, manifest.first_base, "the log's first segment is missing")
+        for base in sorted(listing.offset_indexes | listing.snapshots):
             # Both are written only after the segment of that base is durable.
             if base not in listing.logs:
-                raise Damaged(file_name(base, "log"), 0, base, "the segment's log file is missing")
-        if bases[-1] in listing.views:  # and a view only when another segment has begun
+                raise Corrupt(file_name(base, "log"), 0, base, "the segment's log file is missing")
+        if bases[-1] in listing.offset_indexes:  # and a view only when another segment has begun
             name = file_name(bases[-1], "view")
-            raise Damaged(
+            raise Corrupt(
                 name,
                 0,
                 None,
@@ -176,10 +180,10 @@ class _Opening:
             if header.previous_base != before:
                 missing = file_name(header.previous_base, "log")
                 reason = f"the file is missing: expected {expected} segments, found {len(bases)}"
-                self._recovery.fenced.append(Damaged(missing, 0, header.previous_base, reason))
-        if not self._recovery.fenced:
+                self._recovery.quarantined.append(Corrupt(missing, 0, header.previous_base, reason))
+        if not self._recovery.quarantined:
             reason = (
                 f"first ordinal: {manifest.first_ordinal} is inconsistent with the last segment's, "
                 f"{last.ordinal}"
             )
-            self._recovery.fenced.append(Damaged(MANIFEST_NAME, 0, None, reason))
+            self._recovery.quarantined.append(Corrupt(MANIFEST_NAME, 0, None, reason))

@@ -13,7 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from quorumlog.storage.active_segment import ActiveSegment
-from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed
+from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
 from quorumlog.storage.files import File
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SYNCED_SLOT_POSITIONS
 from quorumlog.storage.frame import BadFrame, parse_header
@@ -35,7 +35,9 @@ class Recovery:
     is_clean: bool = False  # it had been closed: nothing was scanned
     entries: int = 0  # in the last segment
     cut_bytes: int = 0  # torn, never acknowledged
-    fenced: list[Damaged] = field(default_factory=list)  # not to be served; not empty: do not start on this
+    quarantined: list[Corrupt] = field(
+        default_factory=list
+    )  # not to be served; not empty: do not start on this
     notes: list[str] = field(default_factory=list)  # repairs that were made
     copied: str = ""  # why the last segment is a copy of the file that it was; empty: it is that one
 
@@ -51,7 +53,7 @@ class LastSegment:
         covered_index: int,
         recovery: Recovery,
     ) -> None:
-        """`covered_index` is the last entry that a state file covers. Raises Damaged or CannotOpen."""
+        """`covered_index` is the last entry that a state file covers. Raises Corrupt or CannotOpen."""
         self._directory = directory
         self._base = base
         self._covered = covered_index
@@ -63,7 +65,7 @@ class LastSegment:
         self._header = SegmentHeader.decode(page, identity, base, self._name)
         self._slots = ReadSlots(page, base)
         if self._slots.bad_count == len(SYNCED_SLOT_POSITIONS):
-            raise Damaged(self._name, SYNCED_SLOT_POSITIONS[0], None, "both sync watermark slots are corrupt")
+            raise Corrupt(self._name, SYNCED_SLOT_POSITIONS[0], None, "both sync watermark slots are corrupt")
         if self._slots.bad_count:
             recovery.notes.append(f"{self._name}: one sync watermark slot is corrupt")
         said, found = decode_stamp(page, base), self._file.stamp()
@@ -71,7 +73,7 @@ class LastSegment:
             recovery.copied = f"{self._name} is {found}, but its header records {said}"
         if self._slots.is_followed:
             reason = "the next segment is missing, although the sync watermark records it"
-            raise Damaged(self._name, SYNCED_SLOT_POSITIONS[0], None, reason)
+            raise Corrupt(self._name, SYNCED_SLOT_POSITIONS[0], None, reason)
 
     def open(self, options: LogOptions) -> ActiveSegment:
         """Return the segment, with room for as much as `options` say if the disk has it.
@@ -80,8 +82,8 @@ class LastSegment:
         """
         active = self._as_closed() or self._as_found(options.segment_entries)
         self._recovery.entries = active.index.count
-        if not self._recovery.fenced:
-            make_room(active, options)
+        if not self._recovery.quarantined:
+            preallocate(active, options)
         return active
 
     def _as_closed(self) -> ActiveSegment | None:
@@ -111,15 +113,15 @@ class LastSegment:
 
     def _as_found(self, capacity: int) -> ActiveSegment:
         self._leave_to_disk()
-        fence = self._slots.position
-        found = scan(self._file, self._name, self._header, self._size, fence)
+        synced_end = self._slots.position
+        found = scan(self._file, self._name, self._header, self._size, synced_end)
         last = self._base + len(found.slots) - 1
-        if last < self._covered and not found.damage:
+        if last < self._covered and not found.corruptions:
             reason = f"the log ends at entry {last}, but a snapshot covers entry {self._covered}"
-            found.damage.append(Damaged(self._name, found.end, last + 1, reason))
+            found.corruptions.append(Corrupt(self._name, found.end, last + 1, reason))
         active = self._segment(self._index_of(found, capacity), found.end, self._size, *_last(found))
-        if found.damage:
-            self._recovery.fenced.extend(found.damage)
+        if found.corruptions:
+            self._recovery.quarantined.extend(found.corruptions)
             return active
         self._recovery.cut_bytes = count_nonzero_tail(self._file, found.end, self._size)
         if self._recovery.cut_bytes:
@@ -168,7 +170,7 @@ def _last(found: ScanResult) -> tuple[int, int]:
     return found.last_term, found.last_chain
 
 
-def make_room(active: ActiveSegment, options: LogOptions) -> None:
+def preallocate(active: ActiveSegment, options: LogOptions) -> None:
     """Preallocate; a full disk is not an error yet: an append will say so."""
     try:
         active.store.allocate(options.segment_bytes)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from quorumlog.proto.checksum import crc32c
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.files import File
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, STARTS_SEGMENT
 from quorumlog.storage.frame import BadFrame, FrameHeader, check_link, parse_header
@@ -23,7 +23,7 @@ class ScanResult:
     last_term: int
     last_chain: int
     slots: list[tuple[int, int, int]] = field(default_factory=list)  # position, size, term of each frame
-    damage: list[Damaged] = field(default_factory=list)  # below the fence
+    corruptions: list[Corrupt] = field(default_factory=list)  # below the fence
 
 
 class Window:
@@ -47,9 +47,9 @@ class Window:
 
 
 def scan(
-    file: File, name: str, header: SegmentHeader, size: int, fence: int, max_count: int | None = None
+    file: File, name: str, header: SegmentHeader, size: int, synced_end: int, max_count: int | None = None
 ) -> ScanResult:
-    """Read frames from the first on. Bad ones below position `fence` are damage, the first above is the end.
+    """Read frames from the start. A bad one before `synced_end` is corrupt; a later one ends the log.
 
     A frame below the fence whose header is good but whose payload is not is fenced, and the scan goes on
     behind it; after a bad header the next frame cannot be found, and the scan ends.
@@ -62,15 +62,15 @@ def scan(
             frame = _next_frame(window, found, index, header.base)
             intact = _has_payload(window, found.end, frame)
         except BadFrame as bad:
-            if found.end < fence:
+            if found.end < synced_end:
                 reason = f"{bad.field}: expected {bad.expected}, got {bad.actual}"
-                found.damage.append(Damaged(name, found.end, index, reason))
+                found.corruptions.append(Corrupt(name, found.end, index, reason))
             break
         if not intact:
-            if found.end >= fence:
+            if found.end >= synced_end:
                 break
             reason = f"payload: does not match the crc {frame.payload_crc:#010x} in its header"
-            found.damage.append(Damaged(name, found.end, index, reason))
+            found.corruptions.append(Corrupt(name, found.end, index, reason))
         found.slots.append((found.end, frame.size, frame.term))
         found.end += frame.size
         found.last_term, found.last_chain = frame.term, frame.chain

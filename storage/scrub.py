@@ -13,9 +13,9 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from quorumlog.storage.check import FRAME_COST, FileCheck, LogCheck, Steps
-from quorumlog.storage.errors import Damaged, OutOfLog, Unreadable
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt, OutOfLog, Unreadable
 from quorumlog.storage.log_reader import LogReader
+from quorumlog.storage.quarantine import SealedFile
 
 
 class ScrubPosition(NamedTuple):
@@ -112,7 +112,7 @@ class Scrub:
         """Check a file; return the check if it passed."""
         log = self._log
         truncations = log.truncations
-        if file in log.fenced or not log.has_file(file):
+        if file in log.quarantined or not log.has_file(file):
             return None
         try:
             check = log.begin_check(file, log=log_check, whole=False)
@@ -122,10 +122,10 @@ class Scrub:
             check.file.forget_cache()
         except (OutOfLog, Unreadable):  # the next walk checks a file that cannot be opened now
             return None
-        except Damaged as damage:
+        except Corrupt as corruption:
             # While it was read it may have been cut, or dropped: then it is simply not there any more.
             if truncations == log.truncations and truncations % 2 == 0 and log.has_file(file):
                 self._found += 1
-                log.report(damage)
+                log.report(corruption)
             return None
         return check

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from quorumlog.storage.view import ActiveView
+from quorumlog.storage.offset_index import ActiveOffsetIndex
 
 
 @dataclass(frozen=True, slots=True)
@@ -13,7 +13,7 @@ class Sealable:
     """Made by a state machine, written by Log.seal in a worker thread once the segment is durable."""
 
     base: int  # raft index of the segment's first entry
-    view: ActiveView  # frozen: nothing is added to it any more
+    offset_index: ActiveOffsetIndex  # frozen: nothing is added to it any more
     next_base: int  # of the segment that follows
     # Makes the state as of next_base - 1, whatever is applied meanwhile; None: this roll has none.
-    state: Callable[[], bytes | None]
+    snapshot: Callable[[], bytes | None]

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from threading import Lock
 
 from quorumlog.storage.active_segment import ActiveSegment
-from quorumlog.storage.errors import Damaged
-from quorumlog.storage.fences import Fences
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.files import File, write_all
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.index import Index
 from quorumlog.storage.manifest import LogIdentity
+from quorumlog.storage.quarantine import Quarantine
 from quorumlog.storage.scan import scan
 from quorumlog.storage.segment import Segment, file_name
 from quorumlog.storage.segment_directory import SegmentDirectory
@@ -33,12 +33,12 @@ class SealedSegments:
     """
 
     def __init__(
-        self, directory: SegmentDirectory, identity: LogIdentity, limit: int, fences: Fences
+        self, directory: SegmentDirectory, identity: LogIdentity, limit: int, quarantine: Quarantine
     ) -> None:
         self._directory = directory
         self._identity = identity
         self._limit = limit
-        self._fences = fences
+        self._quarantine = quarantine
         self._open: OrderedDict[int, Segment] = OrderedDict()
         self._opening: dict[int, Lock] = {}  # by base: held while a thread opens it
         self._changes = 0  # counts `put` and `drop`: a segment that was opened before one of them is not kept
@@ -54,7 +54,7 @@ class SealedSegments:
         """Return the segment `bases[number]`, which is not the last.
 
         `is_whole`: False if a truncation may have cut it by now, so that what is missing is no damage.
-        Raises Damaged, or FileNotFoundError: dropped by retention just now, or missing.
+        Raises Corrupt, or FileNotFoundError: dropped by retention just now, or missing.
         """
         base = bases[number]
         with self._lock:
@@ -95,7 +95,7 @@ class SealedSegments:
             self._open.pop(base, None)
 
     def header_of(self, bases: tuple[int, ...], number: int, active: ActiveSegment) -> SegmentHeader:
-        """Return the header of the segment `bases[number]`. Raises Damaged or FileNotFoundError."""
+        """Return the header of the segment `bases[number]`. Raises Corrupt or FileNotFoundError."""
         base = bases[number]
         if base == active.base:
             return active.header
@@ -105,7 +105,7 @@ class SealedSegments:
     def reopen(
         self, bases: tuple[int, ...], number: int, active: ActiveSegment, last_term: int, last_chain: int
     ) -> ActiveSegment:
-        """Return the segment `bases[number]` for appending to, after an entry of it. Raises Damaged."""
+        """Return the segment `bases[number]` for appending to, after an entry of it. Raises Corrupt."""
         segment = self.get(bases, number, active)
         self.drop(segment.base)
         if isinstance(segment, ActiveSegment):
@@ -144,8 +144,8 @@ class SealedSegments:
         base = bases[number]
         file, header = self._open_log(base)
         if number and header.previous_base != bases[number - 1]:
-            self._fences.report(
-                Damaged(file_name(header.previous_base, "log"), 0, header.previous_base, "missing")
+            self._quarantine.report(
+                Corrupt(file_name(header.previous_base, "log"), 0, header.previous_base, "missing")
             )
         count = bases[number + 1] - base
         index = self._load_index(base)
@@ -164,15 +164,15 @@ class SealedSegments:
         page = file.pread(SEGMENT_HEADER_BYTES, 0)
         try:
             return file, SegmentHeader.decode(page, self._identity, base, path.name)
-        except Damaged as damage:
-            self._fences.report(damage)
+        except Corrupt as corruption:
+            self._quarantine.report(corruption)
             raise
 
     def _chain_before(self, bases: tuple[int, ...], number: int, active: ActiveSegment) -> int | None:
         """Return the chain that the segment `bases[number]` continues; None if it cannot be said."""
         try:
             return self.header_of(bases, number, active).previous_chain
-        except (Damaged, FileNotFoundError):
+        except (Corrupt, FileNotFoundError):
             # The segment before it can be read without.
             return None
 
@@ -189,12 +189,12 @@ class SealedSegments:
         """Make the index from the log. All of the log was synced, so a bad frame is damage."""
         name = file_name(header.base, "log")
         size = file.size()
-        found = scan(file, name, header, size, fence=size + 1, max_count=count)
-        for damage in found.damage:
+        found = scan(file, name, header, size, synced_end=size + 1, max_count=count)
+        for corruption in found.corruptions:
             if is_whole():
-                self._fences.report(damage)
+                self._quarantine.report(corruption)
         data = Index.encode(header.base, found.slots, found.last_chain)
-        if not found.damage:
+        if not found.corruptions:
             try:
                 return Index(self._write_index(header.base, data), header.base, data, found.last_chain)
             except OSError:

@@ -1,6 +1,6 @@
 """Segment: read access to one range of the log, stored as a log file and its index.
 
-Any thread may read, without a lock. Every read is verified: corrupt bytes raise Damaged and are never
+Any thread may read, without a lock. Every read is verified: corrupt bytes raise Corrupt and are never
 returned.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.frame import BadFrame, Frame, count_frames, indexes_of_kind, parse_frame
 from quorumlog.storage.index import Index
@@ -78,7 +78,7 @@ class Segment:
         return position + size
 
     def read(self, index: int) -> Frame:
-        """Read one entry. Raises Damaged."""
+        """Read one entry. Raises Corrupt."""
         position, size, term = self.index.slot(index)
         data = self._read_bytes(position, size, index)
         try:
@@ -88,13 +88,13 @@ class Segment:
                     0, "index, term, size", (index, term, size), (frame.index, frame.term, frame.size)
                 )
         except BadFrame as bad:
-            raise self._damaged(bad, position, index) from bad
+            raise self._corrupt(bad, position, index) from bad
         return frame
 
     def read_raw(self, first: int, max_bytes: int) -> tuple[bytes, int]:
         """Read whole frames from entry `first` on in one go: as many as fit, at least one; and their count.
 
-        Raises Damaged; a smaller `max_bytes` returns the entries before the damage.
+        Raises Corrupt; a smaller `max_bytes` returns the entries before the damage.
         """
         start, _, _ = self.index.slot(first)
         last = self.index.last_at_or_below(first, start + max_bytes)
@@ -105,11 +105,11 @@ class Segment:
             number = sum(
                 self.index.slot(index)[0] <= start + bad.position for index in range(first, last + 1)
             )
-            raise self._damaged(bad, start, first + number - 1) from bad
+            raise self._corrupt(bad, start, first + number - 1) from bad
         return data, count
 
     def indexes_of_kind(self, first: int, kind: int, last: int) -> list[int]:
-        """Return the indexes of the entries of that kind from `first` to `last`. Raises Damaged."""
+        """Return the indexes of the entries of that kind from `first` to `last`. Raises Corrupt."""
         found: list[int] = []
         while first <= last:
             start, _, _ = self.index.slot(first)
@@ -118,7 +118,7 @@ class Segment:
             try:
                 found.extend(indexes_of_kind(data, first, kind))
             except BadFrame as bad:
-                raise self._damaged(bad, start, first) from bad
+                raise self._corrupt(bad, start, first) from bad
             first = end + 1
         return found
 
@@ -126,21 +126,21 @@ class Segment:
         try:
             data = self.store.read(position, size)
         except OSError as error:
-            raise Damaged(self.name, position, index, f"cannot be read: {error}") from error
+            raise Corrupt(self.name, position, index, f"cannot be read: {error}") from error
         if len(data) < size:
-            raise Damaged(self.name, position, index, f"expected {size} bytes, the file has {len(data)}")
+            raise Corrupt(self.name, position, index, f"expected {size} bytes, the file has {len(data)}")
         return data
 
-    def _damaged(self, bad: BadFrame, start: int, index: int) -> Damaged:
+    def _corrupt(self, bad: BadFrame, start: int, index: int) -> Corrupt:
         reason = f"{bad.field}: expected {bad.expected}, got {bad.actual}"
-        return Damaged(self.name, start + bad.position, index, reason)
+        return Corrupt(self.name, start + bad.position, index, reason)
 
     def read_body(self, position: int, size: int) -> bytes:
-        """Read a batch's body; the caller verifies its crc. Raises Damaged if it is cut short."""
+        """Read a batch's body; the caller verifies its crc. Raises Corrupt if it is cut short."""
         try:
             data = self.store.read(position, size)
         except OSError as error:
-            raise Damaged(self.name, position, None, f"cannot be read: {error}") from error
+            raise Corrupt(self.name, position, None, f"cannot be read: {error}") from error
         if len(data) < size:
-            raise Damaged(self.name, position, None, f"expected {size} bytes, the file has {len(data)}")
+            raise Corrupt(self.name, position, None, f"expected {size} bytes, the file has {len(data)}")
         return data

@@ -18,14 +18,19 @@ class Listing:
 
     logs: dict[int, int] = field(default_factory=dict)  # base -> size in bytes
     indexes: set[int] = field(default_factory=set)
-    views: set[int] = field(default_factory=set)
-    states: set[int] = field(default_factory=set)
+    offset_indexes: set[int] = field(default_factory=set)
+    snapshots: set[int] = field(default_factory=set)
     archived: set[int] = field(default_factory=set)  # sums
     leftovers: list[str] = field(default_factory=list)  # names of unfinished files
 
     def names(self) -> list[str]:
         """Return the names of all files but unfinished ones."""
-        by_suffix = {"log": self.logs, "index": self.indexes, "view": self.views, "state": self.states}
+        by_suffix = {
+            "log": self.logs,
+            "index": self.indexes,
+            "view": self.offset_indexes,
+            "state": self.snapshots,
+        }
         return [file_name(base, suffix) for suffix, bases in by_suffix.items() for base in sorted(bases)]
 
 
@@ -55,7 +60,11 @@ class SegmentDirectory:
             elif suffix == "data":
                 listing.archived.add(base)
             else:
-                of_suffix = {"index": listing.indexes, "view": listing.views, "state": listing.states}
+                of_suffix = {
+                    "index": listing.indexes,
+                    "view": listing.offset_indexes,
+                    "state": listing.snapshots,
+                }
                 of_suffix[suffix].add(base)
         return listing
 

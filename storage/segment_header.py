@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.storage.errors import Damaged, UnknownVersion
+from quorumlog.storage.errors import Corrupt, UnknownVersion
 from quorumlog.storage.format import (
     SEGMENT_HEADER,
     SEGMENT_HEADER_BYTES,
@@ -47,9 +47,9 @@ class SegmentHeader:
 
     @classmethod
     def decode(cls, page: bytes, identity: LogIdentity, base: int, name: str) -> SegmentHeader:
-        """Read the page. Raises Damaged, UnknownVersion or WrongIdentity."""
+        """Read the page. Raises Corrupt, UnknownVersion or WrongIdentity."""
         if len(page) < SEGMENT_HEADER_BYTES:
-            raise Damaged(name, 0, None, f"header: expected {SEGMENT_HEADER_BYTES} bytes, got {len(page)}")
+            raise Corrupt(name, 0, None, f"header: expected {SEGMENT_HEADER_BYTES} bytes, got {len(page)}")
         fields = SEGMENT_HEADER.unpack_from(page)
         magic, version, _, _, cluster_id, group, generation, stated_base, term, chain, previous, ordinal = (
             fields
@@ -61,10 +61,10 @@ class SegmentHeader:
                 f"header: invalid magic or checksum: magic {magic!r}, expected crc {stated:#010x}, got "
                 f"{actual:#010x}"
             )
-            raise Damaged(name, 0, None, reason)
+            raise Corrupt(name, 0, None, reason)
         if version != VERSION:
             raise UnknownVersion(f"{name}: version: expected {VERSION}, got {version}")
         identity.check(cluster_id, group, name)
         if stated_base != base:
-            raise Damaged(name, 0, None, f"header: base: expected {base}, got {stated_base}")
+            raise Corrupt(name, 0, None, f"header: base: expected {base}, got {stated_base}")
         return cls(base, term, chain, previous, ordinal, generation)

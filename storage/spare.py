@@ -53,7 +53,7 @@ class Spare:
         """Whether there are files."""
         return self._files is not None
 
-    def check_room(self, size: int, urgent: bool) -> None:
+    def check_space(self, size: int, urgent: bool) -> None:
         """Raise NoSpace if `size` more bytes would touch the reserve, unless it is `urgent`."""
         free = self._directory.files.free_bytes(self._directory.path)
         reserve = 0 if urgent else self._options.reserve_bytes
@@ -80,7 +80,7 @@ class Spare:
 
     def _make(self, size: int, capacity: int, urgent: bool) -> SpareFiles:
         files = self._directory.files
-        self.check_room(size, urgent)
+        self.check_space(size, urgent)
         try:
             log = files.open(self._log_path, create=True)
             log.allocate(0, size)

@@ -19,11 +19,11 @@ from bench.result import Result
 from bench.run import Run
 from quorumlog.proto.batch import encode_columns
 from quorumlog.proto.child import python_child
-from quorumlog.storage.archive.order import Condensed, CondenseOrder, outcome_from_json
+from quorumlog.storage.archive.order import RewriteRequest, RewriteResult, outcome_from_json
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
 from quorumlog.storage.files import OsFiles
+from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.view import BatchRow
 
 _TOPIC: Final = 1
 _BATCH: Final = 1_000
@@ -63,12 +63,12 @@ async def _compacted(run: Run, case: str, keys: int) -> Sequence[Result]:
     return [Result(case, "MB/s", "higher", series, what)]
 
 
-def _write(group: Path, keys: int) -> CondenseOrder:
+def _write(group: Path, keys: int) -> RewriteRequest:
     """Write a topic to archive files; return the order to keep only the newest record of each key."""
     directory = SegmentDirectory(OsFiles(), group / "archive")
     directory.path.mkdir(parents=True)
     count = keys * _TIMES
-    order = CondenseOrder(_TOPIC, 0, (), (), count + 1, ((0, count),))
+    order = RewriteRequest(_TOPIC, 0, (), (), count + 1, ((0, count),))
     writer = ArchiveWriter(directory, order, "bench", _FILE_BYTES)
     draw = random.Random(keys)
     for offset in range(0, count, _BATCH):
@@ -80,7 +80,7 @@ def _write(group: Path, keys: int) -> CondenseOrder:
     return replace(order, files=tuple(writer.sums), newest_only=True)
 
 
-def _condense(group: Path, order: CondenseOrder, size: int) -> Sample:
+def _condense(group: Path, order: RewriteRequest, size: int) -> Sample:
     """Carry out an order as a node does, and remove what came of it."""
     child = python_child("quorumlog.storage.archive", str(group), str(_UNLIMITED))
     began = time.perf_counter()
@@ -97,7 +97,7 @@ def _condense(group: Path, order: CondenseOrder, size: int) -> Sample:
         process.stdin.flush()
         made = outcome_from_json(process.stdout.readline())
         elapsed = time.perf_counter() - began
-    assert isinstance(made, Condensed), made
+    assert isinstance(made, RewriteResult), made
     peak_mb = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
     for name in made.names:
         (group / "archive" / name).unlink()

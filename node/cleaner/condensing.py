@@ -9,14 +9,14 @@ from contextlib import suppress
 from typing import Final
 
 from quorumlog.proto.child import python_child
-from quorumlog.storage.archive.order import CondenseOrder, CondensingFailed, Outcome, outcome_from_json
+from quorumlog.storage.archive.order import Outcome, RewriteFailed, RewriteRequest, outcome_from_json
 from quorumlog.storage.archive.writer import mark_of
 from quorumlog.storage.log import Log
 
 MODULE: Final = "quorumlog.storage.archive"
 
 
-async def condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) -> list[Outcome]:
+async def condense(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> list[Outcome]:
     """Execute orders on this node. Cancellation ends the child process.
 
     Afterwards the archive has the files of each topic whose orders all succeeded, and no files of the others.
@@ -48,7 +48,7 @@ async def condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) 
     return outcomes
 
 
-def _converse(process: subprocess.Popen[str], orders: Sequence[CondenseOrder]) -> list[Outcome]:
+def _converse(process: subprocess.Popen[str], orders: Sequence[RewriteRequest]) -> list[Outcome]:
     """Send the orders to the process, and return their outcomes once it has exited."""
     assert process.stdin is not None
     assert process.stdout is not None
@@ -59,5 +59,5 @@ def _converse(process: subprocess.Popen[str], orders: Sequence[CondenseOrder]) -
         process.stdin.flush()  # and stays open: the process ends with this one
         printed, problem = process.stdout.read(), process.stderr.read().strip()[-500:]
     outcomes = [outcome_from_json(line) for line in printed.split("\n")[:-1]]
-    failure = CondensingFailed(problem or f"the rewrite process exited with code {process.returncode}")
+    failure = RewriteFailed(problem or f"the rewrite process exited with code {process.returncode}")
     return outcomes + [failure] * (len(orders) - len(outcomes))

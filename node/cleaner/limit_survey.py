@@ -51,11 +51,11 @@ class LimitSurvey:
         return problems
 
     async def _sized_from(self, facts: TopicFacts) -> Sequence[int]:
-        views, size, offsets = self._machine.views, facts.settings.retention_bytes, []
+        offset_indexes, size, offsets = self._machine.offset_indexes, facts.settings.retention_bytes, []
         for number, (start, end) in enumerate(zip(facts.starts, facts.ends, strict=True)):
             if start < end:
                 await yield_now()
-                lookup = partial(views.start_keeping, facts.topic_id, number, start, size)
+                lookup = partial(offset_indexes.start_keeping, facts.topic_id, number, start, size)
                 start = await self._reader.look_up(lookup)
             offsets.append(min(start, end))
         return offsets

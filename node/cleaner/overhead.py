@@ -33,8 +33,8 @@ class Overhead:
             sizes.clear()
             self._total = 0
         first = bisect_left(log.bases, next(reversed(sizes)) + 1 if sizes else facts.log_start)
-        if bases := tuple(takewhile(log.has_view, log.bases[first : first + _STEP_SEGMENTS])):
-            load = partial(log.views.loader.load, ("overhead", bases), partial(self._measure, bases))
+        if bases := tuple(takewhile(log.has_offset_index, log.bases[first : first + _STEP_SEGMENTS])):
+            load = partial(log.offset_indexes.loader.load, ("overhead", bases), partial(self._measure, bases))
             measured = await self._look_up(load)
             sizes.update(measured)
             self._total += sum(measured.values())

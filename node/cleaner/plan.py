@@ -41,7 +41,7 @@ class Layout(NamedTuple):
 
 
 class Compaction(NamedTuple):
-    """What a compaction may remove; see CondenseOrder."""
+    """What a compaction may remove; see RewriteRequest."""
 
     young_after_ms: int
     tombstones_before: int

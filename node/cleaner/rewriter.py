@@ -27,9 +27,9 @@ from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import delays, entry_pb2
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
-from quorumlog.storage.archive.order import Condensed, CondenseOrder, Outcome
-from quorumlog.storage.errors import Damaged
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.archive.order import Outcome, RewriteRequest, RewriteResult
+from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 
@@ -39,7 +39,7 @@ SPREAD_ATTEMPTS: Final = 5
 _RETRY_S: Final = 1.0
 _AT_ONCE: Final = 200  # commands; applying this many blocks the event loop for a few milliseconds
 
-_Written: TypeAlias = tuple[Rewrite, list[Condensed]]
+_Written: TypeAlias = tuple[Rewrite, list[RewriteResult]]
 
 
 async def run_each(raft_group: RaftGroup, operations: Sequence[entry_pb2.Operation]) -> list[Refusal | None]:
@@ -94,7 +94,7 @@ class Rewriter:
 
     async def rewrite(self, rewrites: Sequence[Rewrite], keep_free_bytes: int = 0) -> dict[int, str]:
         """Return by topic id why a rewrite has failed. Raises StorageError, OSError, raft.errors."""
-        orders: list[list[CondenseOrder]] = []
+        orders: list[list[RewriteRequest]] = []
         for rewrite in rewrites:
             orders.append([order async for order in self._orders(rewrite, keep_free_bytes)])
             await yield_now()
@@ -104,7 +104,7 @@ class Rewriter:
         written: list[_Written] = []
         for rewrite, own in zip(rewrites, orders, strict=True):
             results = [next(outcomes) for _ in own]
-            condensed = [each for each in results if isinstance(each, Condensed)]
+            condensed = [each for each in results if isinstance(each, RewriteResult)]
             if len(condensed) == len(results):
                 written.append((rewrite, condensed))
             elif problem := self._problem(results):
@@ -116,7 +116,7 @@ class Rewriter:
             written = await self._spread(written)
         return failures | await self._name([each for each in written if self._is_wanted(each[0])])
 
-    async def _orders(self, rewrite: Rewrite, keep_free_bytes: int) -> AsyncIterator[CondenseOrder]:
+    async def _orders(self, rewrite: Rewrite, keep_free_bytes: int) -> AsyncIterator[RewriteRequest]:
         topic, compaction = rewrite.topic, rewrite.compaction or Compaction(0, 0)
         hidden = topic.hidden.offsets if topic.hidden is not None else {}
         for layout, archived in ((rewrite.layout, topic.archived), (rewrite.undo, topic.archived.before)):
@@ -125,7 +125,7 @@ class Rewriter:
                 assert archived is not None
                 ends = await self._raft_group.reader.look_up(partial(self._ends, rewrite, layout, piece))
                 extents = tuple((min(start, end), end) for start, end in zip(piece.starts, ends, strict=True))
-                yield CondenseOrder(
+                yield RewriteRequest(
                     topic.topic_id,
                     topic.archived.raft_index,
                     tuple(file.sum for file in piece.files),
@@ -152,13 +152,13 @@ class Rewriter:
 
     def _ends(self, rewrite: Rewrite, layout: Layout, piece: Piece) -> Sequence[int]:
         """Return by partition the offset up to which a piece reaches; 0 outside its partitions."""
-        ends, views = [0] * len(piece.starts), self._log.views
+        ends, offset_indexes = [0] * len(piece.starts), self._log.offset_indexes
         for number in _partitions(piece):
             ends[number] = max(
                 (file.ends[number] for file in piece.files if number < len(file.ends)), default=0
             )
             if piece.takes_log:
-                logged = views.offset_at_segment(rewrite.topic.topic_id, number, layout.log_end)
+                logged = offset_indexes.offset_at_segment(rewrite.topic.topic_id, number, layout.log_end)
                 ends[number] = max(ends[number], logged)
         return ends
 
@@ -166,8 +166,8 @@ class Rewriter:
         """Request the repair of a corrupt source now: the scrub may take days to find it, and redactions
         wait.
         """
-        error = next(each for each in outcomes if not isinstance(each, Condensed))
-        if isinstance(error, Damaged) and (file := SealedFile.named(error.file)) is not None:
+        error = next(each for each in outcomes if not isinstance(each, RewriteResult))
+        if isinstance(error, Corrupt) and (file := SealedFile.named(error.file)) is not None:
             if not self._log.has_file(file):  # retention has dropped it meanwhile
                 return ""
             self._log.report(error)
@@ -221,7 +221,7 @@ class Rewriter:
                 failures[change.topic_id] = str(refusal)
         return failures
 
-    def _change(self, rewrite: Rewrite, condensed: Sequence[Condensed]) -> entry_pb2.ArchiveTopic:
+    def _change(self, rewrite: Rewrite, condensed: Sequence[RewriteResult]) -> entry_pb2.ArchiveTopic:
         topic, results = rewrite.topic, iter(condensed)
         change = entry_pb2.ArchiveTopic(topic_id=topic.topic_id, replaces=topic.archived.raft_index)
         _fill(change, rewrite.layout, results)
@@ -243,7 +243,7 @@ class Rewriter:
 
 
 def _fill(
-    change: entry_pb2.ArchiveTopic | entry_pb2.UndoFiles, layout: Layout, results: Iterator[Condensed]
+    change: entry_pb2.ArchiveTopic | entry_pb2.UndoFiles, layout: Layout, results: Iterator[RewriteResult]
 ) -> None:
     change.next_base, change.redacted_through = layout.next_base, layout.redacted_through
     change.dirty_bytes, change.dirty_since_ms = layout.dirty_bytes, layout.dirty_since_ms
@@ -257,7 +257,7 @@ def _fill(
             change.sizes.append(part[1])
 
 
-def _add_results(change: entry_pb2.ArchiveTopic, condensed: Sequence[Condensed]) -> None:
+def _add_results(change: entry_pb2.ArchiveTopic, condensed: Sequence[RewriteResult]) -> None:
     for result in condensed:
         change.records += result.records
         change.tombstones += result.tombstones
@@ -269,7 +269,7 @@ def _add_results(change: entry_pb2.ArchiveTopic, condensed: Sequence[Condensed])
 
 
 def _add_step(
-    change: entry_pb2.ArchiveTopic, pieces: Sequence[Piece], condensed: Sequence[Condensed]
+    change: entry_pb2.ArchiveTopic, pieces: Sequence[Piece], condensed: Sequence[RewriteResult]
 ) -> None:
     """Record the rewritten partitions in the progress, and extend the entry's totals to the whole topic."""
     progress = change.progress

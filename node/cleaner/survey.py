@@ -27,9 +27,9 @@ from quorumlog.storage.archive.archive import Differences, archive_file
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.catalogue.archived import FileSummary, TopicFiles
 from quorumlog.storage.catalogue.segments import SegmentTimes
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.rewinds import rewound_ms
-from quorumlog.storage.sealed_view import SealedView
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 # Bounds of `Facts.front`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
 FRONT_SEGMENTS: Final = 256
@@ -111,15 +111,19 @@ class Survey:
         if redactions.deleted_before and redactions.deleted_ms <= deleted_before_ms:
             yield redactions.deleted_before
 
-    def _times(self, view: SealedView | FileSummary | SegmentTimes) -> tuple[int, int]:
+    def _times(self, offset_index: SealedOffsetIndex | FileSummary | SegmentTimes) -> tuple[int, int]:
         """Return the first and last append time of a file. One that spans a rewind was written after it."""
-        first_ms, last_ms, index = view.first_append_time_ms, view.last_append_time_ms, view.next_base - 1
+        first_ms, last_ms, index = (
+            offset_index.first_append_time_ms,
+            offset_index.last_append_time_ms,
+            offset_index.next_base - 1,
+        )
         return rewound_ms(self._rewinds, index, first_ms), rewound_ms(self._rewinds, index, last_ms)
 
     # Segments
 
     async def _front(self, bases: Sequence[int]) -> list[Segment]:
-        if bases == self._last_front[0] and not self._log.fenced:
+        if bases == self._last_front[0] and not self._log.quarantined:
             return self._last_front[1]
         front: list[Segment] = []
         is_complete = True
@@ -129,14 +133,16 @@ class Survey:
             if segment is None:
                 is_complete = False
                 break
-            has_state = self._log.has_state(next_base)
-            if segment.is_boundary and not has_state:
-                self._log.miss_state(next_base)  # no peer may have it: the next snapshot will do, too
+            has_snapshot = self._log.has_snapshot(next_base)
+            if segment.is_boundary and not has_snapshot:
+                self._log.report_missing_snapshot(
+                    next_base
+                )  # no peer may have it: the next snapshot will do, too
                 is_complete = False
-            front.append(segment._replace(is_boundary=has_state))
+            front.append(segment._replace(is_boundary=has_snapshot))
             self._segments[base] = segment
             size, runs = size + segment.size, runs + len(segment.runs)
-            if has_state and (
+            if has_snapshot and (
                 size >= planner.STEP_BYTES or len(front) >= FRONT_SEGMENTS or runs >= FRONT_RUNS
             ):
                 break
@@ -148,23 +154,30 @@ class Survey:
     async def _segment(self, base: int) -> Segment | None:
         """Return None if the segment's view is not on disk yet, or corrupt, or was dropped meanwhile."""
         try:
-            if (view := await self._view(base)) is None:
+            if (offset_index := await self._offset_index(base)) is None:
                 return None
-            runs = [Run(*key, end, size) for key, end, size in view.ends()]
-        except Damaged as damage:
-            self.problems.append(f"{damage.file} is corrupt")
+            runs = [Run(*key, end, size) for key, end, size in offset_index.ends()]
+        except Corrupt as corruption:
+            self.problems.append(f"{corruption.file} is corrupt")
             return None
-        times = self._times(view)
-        return Segment(base, view.next_base, self._log.size_of(base), *times, runs, view.is_before_state)
+        times = self._times(offset_index)
+        return Segment(
+            base,
+            offset_index.next_base,
+            self._log.size_of(base),
+            *times,
+            runs,
+            offset_index.is_before_snapshot,
+        )
 
-    async def _view(self, base: int) -> SealedView | None:
-        """Open a view without evicting those of readers. Raises Damaged."""
+    async def _offset_index(self, base: int) -> SealedOffsetIndex | None:
+        """Open a view without evicting those of readers. Raises Corrupt."""
         log = self._log
 
-        def lookup() -> SealedView | None:
-            if base < log.first_index or not log.has_view(base):
+        def lookup() -> SealedOffsetIndex | None:
+            if base < log.first_index or not log.has_offset_index(base):
                 return None
-            return log.views.loader.load(("survey", base), partial(log.open_view, base))
+            return log.offset_indexes.loader.load(("survey", base), partial(log.open_offset_index, base))
 
         return await self._look_up(lookup)
 
@@ -210,15 +223,15 @@ class Survey:
         return found
 
     def _topic(self, topic: Topic) -> TopicFacts:
-        topic_id, partitions, views = topic.topic_id, topic.partitions, self._machine.views
+        topic_id, partitions, offset_indexes = topic.topic_id, topic.partitions, self._machine.offset_indexes
         archived = self._machine.archives.topics.get(topic_id, NOT_ARCHIVED)
         index, logged_from = self._logged_from.get(topic_id, (0, ()))
         if index != archived.raft_index:
             logged_from = ()
-            with suppress(Damaged):
+            with suppress(Corrupt):
                 numbers = range(len(partitions))
                 logged_from = [
-                    views.offset_at_segment(topic_id, each, archived.next_base) for each in numbers
+                    offset_indexes.offset_at_segment(topic_id, each, archived.next_base) for each in numbers
                 ]
                 if archived.running_compaction is not None:
                     logged_from = highest(logged_from, archived.running_compaction.ends)
@@ -248,9 +261,9 @@ class Survey:
                 if known.get(topic.topic_id) is not files:
                     await self._add_files(topic.topic_id, files)
                 self._listed[topic.topic_id] = files
-        if not (fenced := self._log.fenced):
+        if not (quarantined := self._log.quarantined):
             return self._files
-        return {sum_: file for sum_, file in self._files.items() if archive_file(sum_) not in fenced}
+        return {sum_: file for sum_, file in self._files.items() if archive_file(sum_) not in quarantined}
 
     async def _add_files(self, topic_id: int, files: TopicFiles) -> None:
         for archived in filter(None, (files.archived, files.archived.before)):
@@ -284,8 +297,8 @@ class Survey:
 
     def _extended(self, backlog: Backlog, topic: TopicFacts, now_ms: int) -> Backlog:
         """Add the sealed segments that are old enough, up to the first unreadable one."""
-        self._log.views.load_catalogue()
-        catalogue, end = self._log.views.catalogue, backlog.next_base
+        self._log.offset_indexes.load_catalogue()
+        catalogue, end = self._log.offset_indexes.catalogue, backlog.next_base
         until_ms = now_ms - topic.settings.min_compaction_lag_ms
         while (times := catalogue.times.get(end)) and (
             times.last_append_time_ms <= until_ms or self._times(times)[1] <= until_ms

@@ -19,7 +19,7 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.kafka import compression, records
 from quorumlog.proto.protocol import MIB
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 
 _RECORDS_PER_BYTE_MAX: Final = 32  # each offset takes four bytes in a view, however well it compresses
 _TRANSLATED_BYTES: Final = MIB  # of one partition in a response

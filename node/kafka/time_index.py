@@ -16,7 +16,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Place
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto.batch import decode_checked_batch
-from quorumlog.storage.view import NO_TIMESTAMP, BatchRow, Span
+from quorumlog.storage.offset_index import NO_TIMESTAMP, BatchRow, Span
 
 _ROWS: Final = 128  # in one lookup
 
@@ -34,14 +34,14 @@ class TimeIndex:
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
         self._reader = raft_group.reader
-        self._views = raft_group.machine.views
+        self._offset_indexes = raft_group.machine.offset_indexes
 
     async def first_at(self, place: Place, timestamp_ms: int) -> TimestampedOffset | None:
         """Return the first record with at least this timestamp."""
         offset, end = await self._reader.earliest(place), place.partition.next_offset
 
         def next_file() -> Span | None:
-            return next(self._views.file_spans(*place.key, offset, timestamp_ms), None)
+            return next(self._offset_indexes.file_spans(*place.key, offset, timestamp_ms), None)
 
         while offset < end and (file := await self._reader.look_up(next_file)):
             async for block in self._blocks(place, file):
@@ -60,7 +60,7 @@ class TimeIndex:
         """
         start = await self._reader.earliest(place)
         files = await self._reader.look_up(
-            lambda: list(self._views.file_spans(*place.key, start, NO_TIMESTAMP))
+            lambda: list(self._offset_indexes.file_spans(*place.key, start, NO_TIMESTAMP))
         )
         heap: list[tuple[int, int, str, Span | BatchRow | TimestampedOffset]]
         heap = sorted((-each.largest_ms, each.first, "file", each) for each in files)
@@ -84,7 +84,7 @@ class TimeIndex:
         offset, largest_ms, thinned_at = file.first, NO_TIMESTAMP, place.topic.thinned_at
         while (offset := max(offset, place.partition.start_offset)) < file.end:
             await yield_now()
-            blocks = await self._reader.look_up(partial(self._views.block_spans, *place.key, offset))
+            blocks = await self._reader.look_up(partial(self._offset_indexes.block_spans, *place.key, offset))
             if not blocks:
                 return
             for block in blocks:
@@ -92,13 +92,15 @@ class TimeIndex:
                 yield block
         if thinned_at == place.topic.thinned_at:  # an undo may have restored records meanwhile
             scanned, start = file._replace(largest_ms=largest_ms), place.partition.start_offset
-            self._reader.look_up_now(partial(self._views.refine, *place.key, start, scanned))
+            self._reader.look_up_now(partial(self._offset_indexes.refine, *place.key, start, scanned))
 
     async def _rows(self, place: Place, block: Span) -> list[BatchRow]:
         rows: list[BatchRow] = []
         offset = block.first
         while (offset := max(offset, place.partition.start_offset)) < block.end:
-            lookup = partial(self._views.rows, *place.key, offset, _ROWS * MAX_BYTES, _ROWS, block.end)
+            lookup = partial(
+                self._offset_indexes.rows, *place.key, offset, _ROWS * MAX_BYTES, _ROWS, block.end
+            )
             if not (located := await self._reader.look_up(lookup)):
                 break
             rows += (row for _, row in located)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from quorumlog.storage.view import ActiveView, PartitionKey
+from quorumlog.storage.offset_index import ActiveOffsetIndex, PartitionKey
 
 STAMP_BITS: Final = 12  # for the number of a command in its entry
 
@@ -15,13 +15,13 @@ class Context:
     There is no clock: `time_ms` is the only time, and it is the same on every node.
     """
 
-    __slots__ = ("body", "changed", "next_body", "raft_index", "staged", "stamp", "time_ms", "view")
+    __slots__ = ("body", "changed", "next_body", "offset_index", "raft_index", "staged", "stamp", "time_ms")
 
     def __init__(
         self,
         raft_index: int,
         time_ms: int,
-        view: ActiveView,
+        offset_index: ActiveOffsetIndex,
         changed: dict[PartitionKey, int],
         first_body: int,
     ) -> None:
@@ -29,7 +29,9 @@ class Context:
         # The stamp of the command that is being applied. Stamps increase and are never reused.
         self.stamp = raft_index << STAMP_BITS
         self.time_ms = time_ms  # the cluster's clock when the entry was made; only a rewind lowers it
-        self.view = view  # of the segment that holds the entry: appended batches get their rows here
+        self.offset_index = (
+            offset_index  # of the segment that holds the entry: appended batches get their rows here
+        )
         # Partitions that grew, with the bytes added, or whose topic was deleted.
         self.changed = changed
         # Positions in the segment's file: of the body of the operation that is being applied, and of the one

@@ -51,6 +51,6 @@ class Growth(Part):
         first = len(topic.partitions)
         self._topics.add_partitions(topic, request.partitions - first)
         for number in range(first, request.partitions):
-            context.view.ensure(topic.topic_id, number)
+            context.offset_index.ensure(topic.topic_id, number)
         self._groups.add_partitions(topic, context)
         return PartitionsAdded(topic.topic_id)

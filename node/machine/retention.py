@@ -43,7 +43,7 @@ class Retention(Part):
         return partial(setattr, self, "log_start", snapshot.log_start)
 
     def _check_move(self, move: entry_pb2.MoveLogStart, context: Context) -> Refused | None:
-        active = context.view.base
+        active = context.offset_index.base
         if move.HasField("archived_at") and move.archived_at != self._archives.changed_at:
             return Refused(Reason.BAD_REQUEST, "log start: an archive changed in the meantime; retry")
         if self.log_start < move.raft_index <= active:

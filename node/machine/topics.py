@@ -23,7 +23,7 @@ from quorumlog.node.machine.result import Refused, TopicConfigured, TopicCreated
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.view import PartitionKey
+from quorumlog.storage.offset_index import PartitionKey
 
 # Kafka's rule and length: no separators, so that a name is safe in a URL, a metric and a file name.
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
@@ -299,7 +299,7 @@ class Topics(Part):
         topic = self.create(context.raft_index, creation.name, creation.partitions, context.time_ms)
         topic.settings = UNLIMITED.changed(creation.settings)
         for number in range(creation.partitions):
-            context.view.ensure(topic.topic_id, number)
+            context.offset_index.ensure(topic.topic_id, number)
         return TopicCreated(topic.topic_id)
 
     def _check_settings(self, change: entry_pb2.ConfigureTopic, _context: Context) -> Topic | Refused:
@@ -321,7 +321,7 @@ class Topics(Part):
         self.on_deleted(topic, context)
         for part in self._parts:
             part.forget_topic(topic_id, context)
-        context.view.remove_topic(topic_id)
+        context.offset_index.remove_topic(topic_id)
         for number in range(len(topic.partitions)):
             context.changed.setdefault((topic_id, number), 0)
         return TopicDeleted(topic_id)

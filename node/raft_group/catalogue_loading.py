@@ -11,14 +11,14 @@ from quorumlog.node.raft_group.reader import Reader
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.errors import StorageError
-from quorumlog.storage.view_set import ViewSet
+from quorumlog.storage.offset_index_set import OffsetIndexSet
 
 _PAUSE_S: Final = 1.0
 
 
-async def keep_catalogue_loaded(reader: Reader, views: ViewSet) -> None:
+async def keep_catalogue_loaded(reader: Reader, offset_indexes: OffsetIndexSet) -> None:
     """Run until cancelled."""
-    archive, loaded = views.archive, dict[int, ArchivedTopic]()
+    archive, loaded = offset_indexes.archive, dict[int, ArchivedTopic]()
 
     def load_topic(topic_id: int) -> None:
         if topic_id in archive.topics:
@@ -27,7 +27,7 @@ async def keep_catalogue_loaded(reader: Reader, views: ViewSet) -> None:
     while True:
         await asyncio.sleep(_PAUSE_S)
         with suppress(StorageError):  # for example no free descriptor: the next round continues
-            await reader.look_up(views.load_catalogue)
+            await reader.look_up(offset_indexes.load_catalogue)
             if loaded != archive.topics:
                 topics = dict(archive.topics)
                 for topic_id in [each for each in topics if topics[each] is not loaded.get(each)]:

@@ -18,7 +18,7 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.kafka.records import is_compressed
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 
 _Batch: TypeAlias = tuple[BatchRow, bytes]
 
@@ -64,7 +64,7 @@ def _pieces(row: BatchRow, body: bytes, offset: int) -> Iterator[_Batch]:
         base, span = bounds[number], bounds[number + 1] - bounds[number]
         piece = row._replace(base_offset=row.base_offset + base, span=span, count=len(positions))
         packed = body_of(
-            columns, positions, is_thinned=len(positions) < span, base_delta=base
+            columns, positions, is_filtered=len(positions) < span, base_delta=base
         ).SerializeToString()
         yield _with_body(piece, packed if len(packed) <= BATCH_BYTES_MAX else _UNREADABLE)
 

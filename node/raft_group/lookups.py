@@ -16,7 +16,7 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.storage.archive.merging import first_append_time_ms
 from quorumlog.storage.errors import StorageError
-from quorumlog.storage.view_set import Located, ViewSet
+from quorumlog.storage.offset_index_set import Located, OffsetIndexSet
 
 _APPEND_TIMES_KEPT = 1_024  # at most 8 MiB; queue expiry and group lag ask about the same batches repeatedly
 
@@ -27,9 +27,9 @@ class Lookups:
     It reads a body only for a time inside a merged batch.
     """
 
-    def __init__(self, reader: Reader, views: ViewSet, executor: Executor) -> None:
+    def __init__(self, reader: Reader, offset_indexes: OffsetIndexSet, executor: Executor) -> None:
         self._reader = reader
-        self._views = views
+        self._offset_indexes = offset_indexes
         self._executor = executor
         self._append_times: OrderedDict[Hashable, AppendTimes] = OrderedDict()  # least recently used first
 
@@ -41,15 +41,15 @@ class Lookups:
         Without one, return the end offset and 0. `or_earlier`: if the offset is in a merged batch that cannot
         be read, return the start of that batch. Raises StorageError, Refusal.
         """
-        views = self._views
+        offset_indexes = self._offset_indexes
 
         def lookup(offset: int) -> tuple[int, int, Sequence[Located]]:
             self._reader.check_topic(place)
             start = max(offset, self._reader.stored_start(place))
-            if not (found := views.offset_at_time(*place.key, time_ms, start)):
+            if not (found := offset_indexes.offset_at_time(*place.key, time_ms, start)):
                 return place.partition.next_offset, 0, ()
             offset = max(start, found[0])
-            return offset, found[1], views.rows(*place.key, offset, 0, 1)
+            return offset, found[1], offset_indexes.rows(*place.key, offset, 0, 1)
 
         offset = 0
         while True:
@@ -93,7 +93,7 @@ class Lookups:
         return times
 
     async def measure(self, place: Place) -> service_pb2.PartitionMeasure:
-        """Measure the stored part of a partition here. Raises Damaged, NotHere, Refusal."""
+        """Measure the stored part of a partition here. Raises Corrupt, NotHere, Refusal."""
         await yield_now()  # callers measure many partitions in a row
         measure, edges = await self._reader.look_up(partial(self._measure, place))
         start, end = place.partition.start_offset, place.partition.next_offset
@@ -103,17 +103,26 @@ class Lookups:
         return measure
 
     async def size(self, place: Place) -> int:
-        """Return the retained bytes of a partition here, without opening a file. Raises Damaged, NotHere."""
+        """Return the retained bytes of a partition here, without opening a file. Raises Corrupt, NotHere."""
         await yield_now()
-        views = self._views
-        return await self._reader.look_up(lambda: views.sizes(*place.key, place.partition.start_offset)[0])
+        offset_indexes = self._offset_indexes
+        return await self._reader.look_up(
+            lambda: offset_indexes.sizes(*place.key, place.partition.start_offset)[0]
+        )
 
     def _measure(self, place: Place) -> tuple[service_pb2.PartitionMeasure, list[Located]]:
         """Return the sizes, the first batch, and the last one unless its last record was removed."""
         self._reader.check_topic(place)
         measure = service_pb2.PartitionMeasure(partition=place.number)
-        views, offset, end = self._views, self._reader.stored_start(place), place.partition.next_offset
-        measure.bytes, measure.dead_bytes = views.sizes(*place.key, offset)
+        offset_indexes, offset, end = (
+            self._offset_indexes,
+            self._reader.stored_start(place),
+            place.partition.next_offset,
+        )
+        measure.bytes, measure.dead_bytes = offset_indexes.sizes(*place.key, offset)
         if offset >= end:
             return measure, []
-        return measure, [*views.rows(*place.key, offset, 0, 1), *views.rows(*place.key, end - 1, 0, 1)]
+        return measure, [
+            *offset_indexes.rows(*place.key, offset, 0, 1),
+            *offset_indexes.rows(*place.key, end - 1, 0, 1),
+        ]

@@ -10,7 +10,7 @@ from quorumlog.proto.batch import ENCODING_MERGED, decode_checked_batch
 from quorumlog.storage.archive.merging import parts_of, split
 from quorumlog.storage.archive.source import Batch
 from quorumlog.storage.keyring import Keyring, stored_key_id
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 
 
 def as_produced(

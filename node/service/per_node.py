@@ -21,11 +21,11 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.storage.archive.archive import archive_file
 from quorumlog.storage.check import FileCheck
-from quorumlog.storage.errors import Damaged, OutOfLog
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt, OutOfLog
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.frame import parse_header
 from quorumlog.storage.log import Log
+from quorumlog.storage.quarantine import SealedFile
 
 _BYTES_PER_S = 64 * 10**6  # if the caller names no rate: a fraction of what a disk gives
 _BYTES_PER_S_MAX = 10**9
@@ -88,18 +88,18 @@ async def _check_archive(log: Log, rate: int) -> AsyncIterator[service_pb2.Segme
         was_here = log.has_file(file)  # one that arrives during the check must not be quarantined
         try:
             await _check(log, file, rate)
-        except Damaged as damage:
+        except Corrupt as corruption:
             if was_here and log.has_file(file):
-                log.report(damage)
+                log.report(corruption)
             elif sum_ not in archive.differences.lacking:
                 continue  # it was deleted or has arrived meanwhile
-            error = damage.reason
+            error = corruption.reason
         yield service_pb2.SegmentSum(archive_file=file.name, error=error)
     yield service_pb2.SegmentSum(archive_checked=True)
 
 
 async def _check(log: Log, file: SealedFile, rate: int) -> FileCheck:
-    """Read a sealed file from the disk, in a thread. Raises Damaged or OutOfLog."""
+    """Read a sealed file from the disk, in a thread. Raises Corrupt or OutOfLog."""
     check = await asyncio.to_thread(log.begin_check, file)
     await asyncio.to_thread(check.file.forget_cache)
     while not check.is_done:
@@ -119,9 +119,9 @@ async def _sum(log: Log, base: int, last_index: int, rate: int) -> service_pb2.S
             check = await _check(log, file, rate)
         except OutOfLog:
             return None
-        except Damaged as damage:
-            log.report(damage)
-            answer.error = str(damage)
+        except Corrupt as corruption:
+            log.report(corruption)
+            answer.error = str(corruption)
             return answer
         if check.log is not None:
             answer.bytes = check.size - SEGMENT_HEADER_BYTES
@@ -138,15 +138,15 @@ async def _sum_part(log: Log, base: int, last_index: int, rate: int) -> service_
             index = await asyncio.to_thread(_add_entries, answer, log, index)
         except OutOfLog:
             return None
-        except Damaged as damage:
-            answer.error = str(damage)
+        except Corrupt as corruption:
+            answer.error = str(corruption)
             return answer
         await asyncio.sleep(_STEP_COST / rate)
     return answer
 
 
 def _add_entries(answer: service_pb2.SegmentSum, log: Log, index: int) -> int:
-    """Add some entries from `index` on; return the index after them. Raises Damaged or OutOfLog."""
+    """Add some entries from `index` on; return the index after them. Raises Corrupt or OutOfLog."""
     raw, count = log.read_raw(index, _STEP_COST)
     end = 0
     for _ in range(min(count, answer.last_index + 1 - index)):

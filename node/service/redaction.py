@@ -19,7 +19,7 @@ _READ_BYTES: Final = 1 << 20
 async def offsets_to_redact(reader: Reader, place: Place, offset: int) -> list[int]:
     """Return the offset and, in a compacted topic, those of all earlier records with its key.
 
-    Otherwise the previous value would become the key's newest again. Raises Refusal, Damaged.
+    Otherwise the previous value would become the key's newest again. Raises Refusal, Corrupt.
     """
     if offset < place.partition.start_offset:  # trimmed, like all records before it
         return [offset]

@@ -15,7 +15,7 @@ from quorumlog.proto import batch, service_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base import errors as raft_errors
 from quorumlog.storage import errors as storage_errors
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ def refused_for(error: Exception) -> Refused:
         return _not_leader(error)
     if isinstance(error, storage_errors.Unreadable):
         return Refused(Reason.BUSY, str(error))
-    if isinstance(error, storage_errors.Damaged):
+    if isinstance(error, storage_errors.Corrupt):
         return _damaged(error)
     for kind, reason in _REASONS:
         if isinstance(error, kind):
@@ -70,7 +70,7 @@ def failure_for(refused: Refused) -> service_pb2.Failure:
     )
 
 
-def _damaged(error: storage_errors.Damaged) -> Refused:
+def _damaged(error: storage_errors.Corrupt) -> Refused:
     where: dict[str, object] = {"file": error.file, "position": error.position, "entry": error.entry}
     file = SealedFile.named(error.file)
     if file is not None:

@@ -167,7 +167,7 @@ def _sized(data: bytes, at: int) -> tuple[bytes | None, int]:
     return data[at : at + size], at + size  # the next read notices a size beyond the end
 
 
-def thin(body: bytes, positions: Sequence[int]) -> bytes:
+def filter_records(body: bytes, positions: Sequence[int]) -> bytes:
     """Return a body with only some records, byte for byte, under the same codec and offsets."""
     head, records = head_of(body), decode(body)
     starts = [0, *records.ends]

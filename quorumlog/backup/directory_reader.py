@@ -45,9 +45,9 @@ class DirectoryReader:
         """Replay the log. Raises StorageError, UnknownEntry."""
         self._cluster = cluster
         self._log = log
-        self._machine = LogMachine(log.views)
+        self._machine = LogMachine(log.offset_indexes)
         self._reader = Reader(self._machine, log, executor, Encryption(self._machine, keyring))
-        base, state = log.load_state()
+        base, state = log.load_snapshot()
         self._machine.restore(base, state)
         for index in range(base, log.last_index + 1):
             frame = log.read(index)
@@ -86,14 +86,14 @@ class DirectoryReader:
         It dropped only files without records. But a node that has not yet applied the move of its log's start
         may just not know of the files in between.
         """
-        views = self._machine.views
+        offset_indexes = self._machine.offset_indexes
         is_current = self._machine.log_start >= self._log.bases[0]
         if (
             is_current
-            and place.topic.topic_id in views.archive.topics
-            and not views.is_archived(*place.key, offset)
+            and place.topic.topic_id in offset_indexes.archive.topics
+            and not offset_indexes.is_archived(*place.key, offset)
         ):
-            return max(offset, views.first_logged_offset(*place.key))
+            return max(offset, offset_indexes.first_logged_offset(*place.key))
         return offset
 
 

@@ -21,11 +21,11 @@ from quorumlog.backup.rotation import Rotation
 from quorumlog.backup.target import FILES_AT_ONCE, Target
 from quorumlog.node.machine.feature_level import MERGE_LEVEL, TIMESTAMPS_LEVEL
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.storage.archive.order import CondenseOrder
+from quorumlog.storage.archive.order import RewriteRequest
 from quorumlog.storage.archive.writer import ArchiveWriter
 from quorumlog.storage.format import ROW_WITH_OFFSETS, new_archive_sum
+from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.view import BatchRow
 
 FILE_BYTES: Final = 32 << 20  # each file is built in memory
 SMALL_BYTES: Final = 16 << 20  # a smaller last file is rewritten together with the new records
@@ -287,7 +287,7 @@ class BackupMaker:
         if all(first == end for first, end in extents):
             return
         raft_index, with_timestamps = state.raft_index, state.feature_level >= TIMESTAMPS_LEVEL
-        order = CondenseOrder(
+        order = RewriteRequest(
             topic.topic_id, 0, (), (), raft_index + 1, extents, with_timestamps=with_timestamps
         )
         memory = MemoryFiles()

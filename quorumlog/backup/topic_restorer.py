@@ -25,7 +25,7 @@ from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.keyring import NO_KEYS, Keyring
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 
 _BYTES_AT_ONCE: Final = 1 << 20
 _ROWS_AT_ONCE: Final = 512
@@ -158,8 +158,8 @@ def _opened(target: Target, file: BackupFile) -> BatchFile:
 def _rows(file: BatchFile, topic: entry_pb2.TopicState) -> Iterator[tuple[int, BatchRow]]:
     """Yield a file's batches from the start of each partition on, with the partition's number."""
     for number, partition in enumerate(topic.partitions):
-        offset = max(partition.start_offset, file.view.first_offset(topic.topic_id, number) or 0)
-        while rows := file.view.rows(topic.topic_id, number, offset, _BYTES_AT_ONCE, _ROWS_AT_ONCE):
+        offset = max(partition.start_offset, file.offset_index.first_offset(topic.topic_id, number) or 0)
+        while rows := file.offset_index.rows(topic.topic_id, number, offset, _BYTES_AT_ONCE, _ROWS_AT_ONCE):
             yield from ((number, row) for row in rows)
             offset = rows[-1].next_offset
 

@@ -9,10 +9,10 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from quorumlog.raft.base import errors
-from quorumlog.storage.errors import Damaged, NoSpace, Unreadable
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt, NoSpace, Unreadable
 from quorumlog.storage.files import lacks_descriptors
 from quorumlog.storage.log import Log
+from quorumlog.storage.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 
@@ -45,8 +45,8 @@ class Alarms:
         self.on_change: list[Callable[[], None]] = []
         self.full_count = 0  # how often DISK_FULL was raised
         self._log = log
-        self._fenced: Mapping[SealedFile, Damaged] | None = None  # as it was seen last
-        self._unsealed: dict[str, Damaged] = {}  # by file name: found by the sender, in files not sealed yet
+        self._quarantined: Mapping[SealedFile, Corrupt] | None = None  # as it was seen last
+        self._unsealed: dict[str, Corrupt] = {}  # by file name: found by the sender, in files not sealed yet
         self._unsealed_seen: set[str] = set()
         self._poll_at = 0.0
         self._lacks_descriptors = False  # why the last write failed
@@ -127,7 +127,7 @@ class Alarms:
         else:
             self.lower(alarm, "the cause is resolved")
 
-    def damage(self, error: Damaged) -> None:
+    def damage(self, error: Corrupt) -> None:
         """Record a corrupt frame that the leader read. It is never sent: the peer waits for a repair.
 
         The log has already quarantined a sealed file. An active file cannot be repaired until it is sealed.
@@ -138,7 +138,7 @@ class Alarms:
 
     def deadline(self) -> float:
         """Return when to check again: at once after new corruption."""
-        if self._log.fenced is not self._fenced or self._unsealed.keys() != self._unsealed_seen:
+        if self._log.quarantined is not self._quarantined or self._unsealed.keys() != self._unsealed_seen:
             return -math.inf
         if any(self._is_sealed(name) for name in self._unsealed):
             return -math.inf
@@ -154,7 +154,7 @@ class Alarms:
     def _check_space(self) -> None:
         """Clear DISK_FULL if space was freed, even if nothing has been written since."""
         try:
-            self._log.check_room(FREE_BYTES_MIN)
+            self._log.check_space(FREE_BYTES_MIN)
         except NoSpace:
             return
         self.space_available()
@@ -164,11 +164,11 @@ class Alarms:
             if self._is_sealed(name):
                 del self._unsealed[name]
                 self._log.report(error)
-        fenced = self._log.fenced
-        if fenced is self._fenced and self._unsealed.keys() == self._unsealed_seen:
+        quarantined = self._log.quarantined
+        if quarantined is self._quarantined and self._unsealed.keys() == self._unsealed_seen:
             return
-        self._fenced, self._unsealed_seen = fenced, set(self._unsealed)
-        damaged = {file.name: error for file, error in fenced.items()} | self._unsealed
+        self._quarantined, self._unsealed_seen = quarantined, set(self._unsealed)
+        damaged = {file.name: error for file, error in quarantined.items()} | self._unsealed
         now = {f"{Alarm.DAMAGE} {name}" for name in damaged}
         before = {alarm for alarm in self.raised if alarm.startswith(Alarm.DAMAGE)}
         for name, error in damaged.items():

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from typing import NoReturn
 
-from quorumlog.storage.errors import Damaged, SyncFailed
+from quorumlog.storage.errors import Corrupt, SyncFailed
 
 EXIT_TOO_OLD = 1  # the log needs a newer version; the same code as when a node finds that at its start
 EXIT_BUG = 70  # internal error, an invariant does not hold (sysexits: EX_SOFTWARE)
@@ -115,6 +115,6 @@ def fail(error: BaseException) -> NoReturn:
     """Raise Fatal for a worker thread's error: a disk failure, corruption, or a bug."""
     if isinstance(error, SyncFailed):
         raise Fatal(EXIT_SYNC_FAILED, f"fsync failed, the state of the disk is unknown: {error}") from error
-    if isinstance(error, Damaged):
+    if isinstance(error, Corrupt):
         raise Fatal(EXIT_DAMAGED, str(error)) from error
     raise Fatal(EXIT_BUG, f"the disk worker failed: {error!r}") from error

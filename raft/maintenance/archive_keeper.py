@@ -106,16 +106,16 @@ class ArchiveKeeper:
         return [file for file, index in self._useless_since.items() if index <= self._log.durable_index]
 
     def _may_be_named(self, file: int) -> bool:
-        if archive_file(file) in self._log.fenced:
+        if archive_file(file) in self._log.quarantined:
             # If it was replaced, no peer can repair it. If a new entry names it, it is fetched again.
             return self._raft_log.applied_index < min(self._replay_end, self._log.last_index)
         origin = self._archive.origins.get(file)
         return origin is None or self._machine.may_archive(origin)
 
     def _read_origins(self, unlisted: Iterable[int]) -> None:
-        archive, fenced = self._archive, self._log.fenced
+        archive, quarantined = self._archive, self._log.quarantined
         unknown = [
-            file for file in unlisted if file not in archive.origins and archive_file(file) not in fenced
+            file for file in unlisted if file not in archive.origins and archive_file(file) not in quarantined
         ]
         if unknown and not self._is_reading:
             self._is_reading = True

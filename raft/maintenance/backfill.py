@@ -18,10 +18,10 @@ from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import SegmentChunk
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.script_runner import Script, ScriptRunner, checked
+from quorumlog.storage.backfill import Backfill
 from quorumlog.storage.copy import Copy
-from quorumlog.storage.errors import Damaged
-from quorumlog.storage.fences import SealedFile
-from quorumlog.storage.front import Front
+from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 
@@ -39,7 +39,7 @@ class Backfiller:
         self._clock = context.host.clock
         self._is_installing = is_installing
         self._runner = ScriptRunner(context, self._ended)
-        self._front: Front | None = None  # what has come so far
+        self._backfill: Backfill | None = None  # what has come so far
         self._next_at = -math.inf
         self._is_stopped = False
 
@@ -53,7 +53,7 @@ class Backfiller:
         if self._runner.is_running or self._is_stopped:
             return self._runner.deadline()
         if not self._context.lacks_files:  # retention has passed what was still to come
-            return math.inf if self._front is None else -math.inf
+            return math.inf if self._backfill is None else -math.inf
         return self._next_at
 
     def tick(self, now: float) -> None:
@@ -77,71 +77,75 @@ class Backfiller:
 
     def _complete(self) -> Script:
         """Fetch a run of segments, and let the log begin with it."""
-        front = self._front
+        backfill = self._backfill
         # Retention may have passed the oldest one: what comes before it is gone everywhere.
-        is_late = front is not None and front.oldest.base < self._context.machine.log_start
-        if front is None or front.joins != self._log.first_index or is_late:
+        is_late = backfill is not None and backfill.oldest.base < self._context.machine.log_start
+        if backfill is None or backfill.joins != self._log.first_index or is_late:
             yield from self._give_up()
-            front = self._front = self._log.begin_front()
-        while not front.is_whole:
-            is_added = yield from self._add_segment(front)
-            if not is_added or front.joins != self._log.first_index:
+            backfill = self._backfill = self._log.begin_backfill()
+        while not backfill.is_whole:
+            is_added = yield from self._add_segment(backfill)
+            if not is_added or backfill.joins != self._log.first_index:
                 return False
         if self._is_installing():
             return False
-        self._log.join(front)
-        self._front = None
+        self._log.join(backfill)
+        self._backfill = None
         logger.info("backfill: the log now starts at entry %d", self._log.first_index)
-        for base, next_base in pairwise(sorted(front.sizes)):
-            if self._log.open_view(base).is_before_state:
-                self._log.miss_state(next_base)  # its peer went away, or lacked it: the repairer asks all
+        for base, next_base in pairwise(sorted(backfill.sizes)):
+            if self._log.open_offset_index(base).is_before_snapshot:
+                self._log.report_missing_snapshot(
+                    next_base
+                )  # its peer went away, or lacked it: the repairer asks all
         return True
 
     def _give_up(self) -> Script:
         """Delete the files of an abandoned run."""
-        front, self._front = self._front, None
-        if front is not None:
-            yield front.discard
+        backfill, self._backfill = self._backfill, None
+        if backfill is not None:
+            yield backfill.discard
         return True
 
-    def _add_segment(self, front: Front) -> Script:
+    def _add_segment(self, backfill: Backfill) -> Script:
         """Fetch the segment before the oldest one from any peer that has it."""
-        base = front.oldest.previous_base
+        base = backfill.oldest.previous_base
         for peer_id in sorted(self._sessions):
             files = SealedFile(base, "log"), SealedFile(base, "view"), SealedFile(base, "state")
-            log = yield from self._copied(front, peer_id, files[0], files[1])
+            log = yield from self._copied(backfill, peer_id, files[0], files[1])
             if log is None:
                 continue
             # Entry 1 has no state before it, nor has every segment.
-            view = yield from self._copied(front, peer_id, files[1], files[2] if base > 1 else None)
-            if view is None:
+            offset_index = yield from self._copied(
+                backfill, peer_id, files[1], files[2] if base > 1 else None
+            )
+            if offset_index is None:
                 yield log.discard
                 continue
-            yield partial(front.take_segment, log, view)
+            yield partial(backfill.add_segment, log, offset_index)
             if base > 1:
-                state = yield from self._copied(front, peer_id, files[2])
+                state = yield from self._copied(backfill, peer_id, files[2])
                 if state is not None:
-                    yield partial(front.take_state, state)
+                    yield partial(backfill.add_snapshot, state)
             return True
         return False
 
     def _copied(
-        self, front: Front, peer_id: str, file: SealedFile, following: SealedFile | None = None
+        self, backfill: Backfill, peer_id: str, file: SealedFile, following: SealedFile | None = None
     ) -> Generator[Any, Any, Copy | None]:
         """Return a peer's file, checked and durable, under another name; None: the peer cannot help."""
 
         def fits(chunk: SegmentChunk) -> bool:
-            oldest = front.oldest
+            oldest = backfill.oldest
             expected = oldest.previous_term, oldest.previous_chain
             return file.suffix != "state" or (chunk.previous_term, chunk.previous_chain) == expected
 
-        copy: Copy = yield partial(front.begin_copy, file)
+        copy: Copy = yield partial(backfill.begin_copy, file)
         try:
             if (yield from self._runner.fetch(peer_id, copy, fits, following)):
-                yield from checked(front.begin_check(copy))
+                yield from checked(backfill.begin_check(copy))
                 yield copy.sync
                 return copy
-        except Damaged as damage:
-            logger.error("the copy of %s from %s is corrupt: %s", file.name, peer_id, damage)
+        except Corrupt as corruption:
+            logger.error("the copy of %s from %s is corrupt: %s", file.name, peer_id, corruption)
         yield copy.discard
         return None

@@ -27,9 +27,9 @@ from quorumlog.raft.maintenance.script_runner import Script, ScriptRunner, check
 from quorumlog.storage.archive.archive import Archive
 from quorumlog.storage.check import FileCheck
 from quorumlog.storage.copy import Copy
-from quorumlog.storage.errors import Damaged
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.log import Log
+from quorumlog.storage.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 
@@ -72,13 +72,13 @@ class Repairer:
     @property
     def has_failed(self) -> bool:
         """Whether the last attempt failed for every quarantined file."""
-        return all(file in self._not_before for file in self._log.fenced)
+        return all(file in self._not_before for file in self._log.quarantined)
 
     @property
     def _wanted(self) -> Collection[SealedFile]:
         """The files that are corrupt or missing."""
         missing = self._log.archive.missing
-        return missing | self._log.fenced.keys() if missing else self._log.fenced
+        return missing | self._log.quarantined.keys() if missing else self._log.quarantined
 
     def stop(self) -> None:
         """Abandon the current repair, and start no other."""
@@ -129,7 +129,7 @@ class Repairer:
 
     def _is_still_needed(self, file: SealedFile) -> bool:
         """Rule out an archive file that the peers have deleted for an entry not yet applied here."""
-        if file in self._log.fenced:
+        if file in self._log.quarantined:
             return True
         if self._engine.leader_id is None or file.base not in self._log.archive.differences.lacking:
             return False
@@ -145,11 +145,11 @@ class Repairer:
         try:
             check = log.begin_check(file)
             yield from checked(check)
-        except Damaged as damage:
-            if damage.file != file.name:
+        except Corrupt as corruption:
+            if corruption.file != file.name:
                 raise
         else:
-            log.lift_fence(file)
+            log.release_from_quarantine(file)
             yield from self._check_index(check)
             return True
         tried: set[str] = set()
@@ -185,8 +185,8 @@ class Repairer:
         check = log.begin_check(file, copy.content)
         try:
             yield from checked(check)
-        except Damaged as damage:
-            logger.error("the copy from %s is also corrupt: %s", peer_id, damage)
+        except Corrupt as corruption:
+            logger.error("the copy from %s is also corrupt: %s", peer_id, corruption)
             return False
         yield copy.sync
         log.install_copy(copy, check.log.neighbours if check.log is not None else None)
@@ -202,8 +202,8 @@ class Repairer:
             try:
                 if self._log.has_file(file):
                     yield from checked(self._log.begin_check(file, log=check.log))
-            except Damaged as damage:
-                self._log.report(damage)
+            except Corrupt as corruption:
+                self._log.report(corruption)
         return True
 
     def _fits(self, peer_id: str, file: SealedFile, chunk: SegmentChunk) -> bool:

@@ -20,7 +20,7 @@ from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.progress import State
 from quorumlog.storage.drop import Drop
-from quorumlog.storage.errors import Damaged, NoSpace
+from quorumlog.storage.errors import Corrupt, NoSpace
 
 logger = logging.getLogger(__name__)
 
@@ -155,12 +155,12 @@ class Retention:
         number = bisect_right(bases, start) - 1
         if number > 0 and self._log.archive.lacks_any:
             return  # the old segments may be this node's only copy of some records
-        if number > 0 and not self._log.has_state(bases[number]):
-            self._log.miss_state(bases[number])
+        if number > 0 and not self._log.has_snapshot(bases[number]):
+            self._log.report_missing_snapshot(bases[number])
         elif number > 0:
             try:
                 self._drop = self._log.begin_drop(bases[number])
-            except Damaged as error:  # of the new first segment's header
+            except Corrupt as error:  # of the new first segment's header
                 self._alarms.damage(error)
                 return
             self._worker.submit(self._drop.record, self._recorded)

@@ -19,8 +19,8 @@ from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.segment_server import CHUNK_BYTES, STEP_COST, SUFFIXES
 from quorumlog.storage.check import FileCheck
 from quorumlog.storage.copy import Copy
-from quorumlog.storage.errors import Damaged, NoSpace, OutOfLog, SyncFailed
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
+from quorumlog.storage.quarantine import SealedFile
 
 REPLY_S: Final = 5.0  # for one piece: the peer may have to verify 16 MiB for it
 # So many pieces are under way to a new node: 120 MB/s if a reply takes 100 ms. Heartbeats wait behind them,
@@ -125,8 +125,8 @@ class ScriptRunner:
         except NoSpace as problem:
             self._alarms.disk_full(problem)
             self._end(has_succeeded=False)
-        except Damaged as damage:
-            self._log.report(damage)  # a file beside it, which has to be repaired first
+        except Corrupt as corruption:
+            self._log.report(corruption)  # a file beside it, which has to be repaired first
             self._end(has_succeeded=False)
         except SyncFailed as problem:
             fail(problem)
@@ -159,7 +159,7 @@ class ScriptRunner:
             self._network.send(peer_id, PeerMessage(term=self._engine.term, fetch_segment=fetch))
 
     def _worked(self, results: list[Any], error: BaseException | None) -> None:
-        if error is not None and not isinstance(error, (Damaged, NoSpace, OutOfLog)):
+        if error is not None and not isinstance(error, (Corrupt, NoSpace, OutOfLog)):
             fail(error)
         self._advance(results[0] if results else None, error)
 
@@ -203,7 +203,7 @@ class ScriptRunner:
                 if not fits(chunk):
                     return False
                 # Half of the reserve may be used: a small archive file can free many segments.
-                self._log.check_room(min(size, FILE_BYTES_MAX) - self._log.reserve_bytes // 2)
+                self._log.check_space(min(size, FILE_BYTES_MAX) - self._log.reserve_bytes // 2)
             unwritten.append(data)
             position += len(data)
             if following is not None and position == size:
@@ -216,7 +216,7 @@ class ScriptRunner:
 
 
 def checked(check: FileCheck) -> Script:
-    """Run a file check in small steps. Raises Damaged."""
+    """Run a file check in small steps. Raises Corrupt."""
     while not check.is_done:
         yield partial(check.step, STEP_COST)
     return True

@@ -58,7 +58,7 @@ class Sealer:
         self.busy = True
         sealable = self._queue[0]
         self._worker.submit(
-            lambda: self._log.seal(sealable.base, sealable.view, sealable.state()),
+            lambda: self._log.seal(sealable.base, sealable.offset_index, sealable.snapshot()),
             partial(self._done, sealable),
         )
 

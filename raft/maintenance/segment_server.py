@@ -26,9 +26,9 @@ from quorumlog.proto.peer_pb2 import (
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.storage.check import FileCheck
-from quorumlog.storage.errors import Damaged, OutOfLog
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt, OutOfLog
 from quorumlog.storage.log import Log
+from quorumlog.storage.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 
@@ -58,9 +58,9 @@ class ServedFile:
     def read(self, position: int) -> tuple[bytes, int] | None:
         """Return the chunk at `position` and the file's size, or None to be called again.
 
-        Raises Damaged or OutOfLog.
+        Raises Corrupt or OutOfLog.
         """
-        if self.file in self._log.fenced or not self._log.has_file(self.file):
+        if self.file in self._log.quarantined or not self._log.has_file(self.file):
             raise OutOfLog(self.file.base, self._log.first_index, self._log.last_index)
         if self._check is None:
             self._check = self._log.begin_check(self.file, whole=False)
@@ -146,7 +146,7 @@ class SegmentServer:
             return
         self._busy = False
         data, size = (pieces[0] if error is None else None) or (b"", 0)
-        if isinstance(error, Damaged):
+        if isinstance(error, Corrupt):
             self._log.report(error)
         elif error is not None and not isinstance(error, (OutOfLog, OSError)):
             fail(error)

@@ -7,7 +7,7 @@ archive files. Reads then use those files, and the segments can be deleted once 
     order.py          a rewrite request and its result
     source.py         reads a topic's older records from archive files and segments
     newest.py         finds the newest record of each key, in bounded memory
-    condense.py       rewrites the records, in a separate process on any node that holds them
+    rewrite.py        rewrites the records, in a separate process on any node that holds them
     merging.py        merges small batches, and splits them again
     comparison.py     verifies the result before another node uses it in place of its own records
 

@@ -13,8 +13,8 @@ from pathlib import Path
 from threading import Thread
 from typing import Final
 
-from quorumlog.storage.archive.condense import condense_all
-from quorumlog.storage.archive.order import CondenseOrder, outcome_to_json
+from quorumlog.storage.archive.order import RewriteRequest, outcome_to_json
+from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.archive.writer import mark_of
 from quorumlog.storage.files import OsFiles
@@ -28,11 +28,11 @@ def main() -> None:
     """Carry out the orders."""
     group, bytes_per_s = Path(sys.argv[1]), int(sys.argv[2])
     os.nice(NICE)
-    orders = [CondenseOrder.from_json(line) for line in iter(lambda: sys.stdin.readline().strip(), "")]
+    orders = [RewriteRequest.from_json(line) for line in iter(lambda: sys.stdin.readline().strip(), "")]
     Thread(target=_end_with_input, daemon=True).start()
     opened = OpenFiles(*(SegmentDirectory(OsFiles(), group / name) for name in ("log", "archive")))
     began, done = time.monotonic(), 0
-    for step in condense_all(orders, opened, mark_of(os.getpid())):
+    for step in rewrite_all(orders, opened, mark_of(os.getpid())):
         if not isinstance(step, int):
             print(outcome_to_json(step), flush=True)
             continue

@@ -11,18 +11,18 @@ from typing import Final, NamedTuple
 
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.archive.order import Condensed, CondenseOrder, Outcome
+from quorumlog.storage.archive.order import Outcome, RewriteRequest, RewriteResult
 from quorumlog.storage.archive.writer import name_files
 from quorumlog.storage.catalogue.archived import ArchiveCatalogue, TopicFiles
 from quorumlog.storage.check import PIECE_BYTES, FileCheck, Source, Steps
 from quorumlog.storage.copy import Copy
-from quorumlog.storage.errors import Damaged, NoSpace, NotHere, SyncFailed
-from quorumlog.storage.fences import Fences, SealedFile
+from quorumlog.storage.errors import Corrupt, NoSpace, NotHere, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, File, OsFiles, opening_to_read
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.storage.loader import Loader
+from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.quarantine import Quarantine, SealedFile
 from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.view import BatchRow
 
 OPEN_FILES: Final = 64  # maps and descriptors that are kept
 SUFFIX: Final = "data"
@@ -48,20 +48,22 @@ class Archive:
     - A file gets its final name once it is complete and durable, and never changes.
     """
 
-    def __init__(self, directory: SegmentDirectory, fences: Fences) -> None:
+    def __init__(self, directory: SegmentDirectory, quarantine: Quarantine) -> None:
         """`directory` need not exist. Of the files there it knows what `look` has found."""
         self.topics: Mapping[int, ArchivedTopic] = {}  # the state machine's
         self.missing: frozenset[SealedFile] = frozenset()  # that this node needs, and has to get
         self.directory = directory
         self.origins: dict[int, tuple[int, int]] = {}  # BatchFile.origin of the files that were ever opened
-        self._fences = fences
+        self._quarantine = quarantine
         self._here: set[int] = set()
         self._differences: Differences | None = None  # None: the files here have changed since
         self._compared: Mapping[int, ArchivedTopic] = {}  # `topics`, as `_differences` knows them
         self._open: OrderedDict[int, BatchFile] = OrderedDict()
         self._repairs = 0  # part of a read's key: a file that was opened before its repair is not kept
         self.loader = Loader()
-        self.catalogue = ArchiveCatalogue(lambda file: self._opened(file).view, self._is_usable, self.loader)
+        self.catalogue = ArchiveCatalogue(
+            lambda file: self._opened(file).offset_index, self._is_usable, self.loader
+        )
 
     def look(self) -> None:
         """Find the files that are here, and remove unfinished ones. Raises OSError."""
@@ -89,12 +91,12 @@ class Archive:
         return self.catalogue.topic(topic_id, self.topics[topic_id])
 
     def require_all(self, topic_id: int) -> None:
-        """Raise NotHere or Damaged if the catalogue lacks one of the topic's files."""
+        """Raise NotHere or Corrupt if the catalogue lacks one of the topic's files."""
         for file in self.files_of(topic_id).holes:
             self._require(file)
 
     def end(self, topic_id: int, partition: int) -> int:
-        """Return the offset from which on a partition is read from the log. Raises NotHere, Damaged."""
+        """Return the offset from which on a partition is read from the log. Raises NotHere, Corrupt."""
         if topic_id not in self.topics:
             return 0
         self.require_all(topic_id)
@@ -102,14 +104,14 @@ class Archive:
         return extents.ends[-1] if extents else 0
 
     def file_at(self, topic_id: int, partition: int, offset: int) -> BatchFile | None:
-        """Return the file that covers an offset. Raises NotHere, Damaged."""
+        """Return the file that covers an offset. Raises NotHere, Corrupt."""
         files = self.files_of(topic_id)
         sum_ = files.partition(partition)[0].file_at(offset)
         if sum_ is None:
             self.require_all(topic_id)
             return None
         file = self.open(sum_)
-        if files.holes and (file.view.first_offset(topic_id, partition) or 0) > offset:
+        if files.holes and (file.offset_index.first_offset(topic_id, partition) or 0) > offset:
             order = files.archived.files
             if order.index(files.holes[0]) < order.index(sum_):
                 self.require_all(topic_id)
@@ -120,17 +122,17 @@ class Archive:
     ) -> list[tuple[BatchFile, BatchRow]]:
         """Return batches from the one that holds `offset` on, or the first after it; none if there is none.
 
-        `max_bytes` limits the bodies together, but at least one batch is returned. Raises NotHere, Damaged.
+        `max_bytes` limits the bodies together, but at least one batch is returned. Raises NotHere, Corrupt.
         """
         while file := self.file_at(topic_id, partition, offset):
-            begins = file.view.first_offset(topic_id, partition) or 0
-            if rows := file.view.rows(topic_id, partition, max(offset, begins), max_bytes, max_rows):
+            begins = file.offset_index.first_offset(topic_id, partition) or 0
+            if rows := file.offset_index.rows(topic_id, partition, max(offset, begins), max_bytes, max_rows):
                 return [(file, row) for row in rows]
-            offset = file.view.next_offset(topic_id, partition) or 0
+            offset = file.offset_index.next_offset(topic_id, partition) or 0
         return []
 
     def open(self, sum_: int) -> BatchFile:
-        """Open a file, or return it if it is open. Raises NotHere, Damaged."""
+        """Open a file, or return it if it is open. Raises NotHere, Corrupt."""
         file = self._open.get(sum_)
         if file is not None:
             self._open.move_to_end(sum_)
@@ -138,32 +140,32 @@ class Archive:
         self._require(sum_)
         key = archive_file(sum_), self._repairs
         file = self._open[sum_] = self.loader.load(key, partial(self._opened, sum_))
-        file.view.loader = self.loader
+        file.offset_index.loader = self.loader
         while len(self._open) > self.directory.files.cache_limit(OPEN_FILES):
             self._open.popitem(last=False)
         return file
 
     def _is_usable(self, sum_: int) -> bool:
-        return sum_ in self._here and archive_file(sum_) not in self._fences.fenced
+        return sum_ in self._here and archive_file(sum_) not in self._quarantine.quarantined
 
     def _require(self, sum_: int) -> None:
         if sum_ not in self._here:
             raise NotHere(f"{archive_file(sum_).name} has not been copied to this node yet")
-        self._fences.check(sum_, SUFFIX)
+        self._quarantine.check(sum_, SUFFIX)
 
     def _opened(self, sum_: int) -> BatchFile:
         """Open a file, in any thread."""
         path = self.directory.file(sum_, SUFFIX)
         try:
             with opening_to_read(path.name):
-                file = BatchFile.of_archive(self.directory.files, path, self._fences.report)
+                file = BatchFile.of_archive(self.directory.files, path, self._quarantine.report)
         except FileNotFoundError as error:
             self._require(sum_)  # it may have been deleted on purpose meanwhile
-            damage = Damaged(path.name, 0, None, "the file is missing")
-            self._fences.report(damage)
-            raise damage from error
-        except Damaged as damage:
-            self._fences.report(damage)
+            corruption = Corrupt(path.name, 0, None, "the file is missing")
+            self._quarantine.report(corruption)
+            raise corruption from error
+        except Corrupt as corruption:
+            self._quarantine.report(corruption)
             raise
         self.origins[sum_] = file.origin
         return file
@@ -171,7 +173,7 @@ class Archive:
     def read_origins(self, sums: Iterable[int]) -> None:
         """Add files to `origins`, in any thread. A corrupt one is fenced instead."""
         for each in sums:
-            with suppress(Damaged, NotHere):
+            with suppress(Corrupt, NotHere):
                 self._opened(each)
 
     # Files
@@ -201,18 +203,18 @@ class Archive:
         """Make the directory, if there is none. Raises OSError."""
         self.directory.files.make_directory(self.directory.path)
 
-    def take_in(self, condensed: Condensed) -> None:
+    def take_in(self, rewritten: RewriteResult) -> None:
         """Give new files their names; the directory is still to be synced. Raises OSError."""
-        name_files(self.directory, condensed.names, condensed.files)
-        for file in condensed.files:
+        name_files(self.directory, rewritten.names, rewritten.files)
+        for file in rewritten.files:
             self.found(file)
 
-    def take_in_all(self, orders: Sequence[CondenseOrder], outcomes: Sequence[Outcome]) -> None:
+    def take_in_all(self, orders: Sequence[RewriteRequest], outcomes: Sequence[Outcome]) -> None:
         """Take in the files of the topics whose orders have all succeeded. Raises OSError."""
         pairs = list(zip(orders, outcomes, strict=True))
-        failed = {order.topic_id for order, outcome in pairs if not isinstance(outcome, Condensed)}
+        failed = {order.topic_id for order, outcome in pairs if not isinstance(outcome, RewriteResult)}
         for order, outcome in pairs:
-            if isinstance(outcome, Condensed) and order.topic_id not in failed:
+            if isinstance(outcome, RewriteResult) and order.topic_id not in failed:
                 self.take_in(outcome)
 
     def found(self, sum_: int) -> None:
@@ -230,7 +232,7 @@ class Archive:
             self._here.remove(each)
             self.origins.pop(each, None)
             self._open.pop(each, None)
-            self._fences.forget(each)
+            self._quarantine.forget(each)
 
     def remove(self, sums: Iterable[int]) -> None:
         """Remove files that were forgotten, in any thread. Raises SyncFailed."""
@@ -248,13 +250,13 @@ class Archive:
         return file.base in self._here
 
     def begin_check(self, file: SealedFile, copy: File | None = None) -> FileCheck:
-        """Return the check of a file, or of a copy that is to take its place. Raises Damaged."""
+        """Return the check of a file, or of a copy that is to take its place. Raises Corrupt."""
         path = self.directory.file(file.base, SUFFIX)
         try:
             with opening_to_read(file.name):
                 source = Source(copy or self.directory.files.open(path, writable=False), file.name)
         except FileNotFoundError as error:
-            raise Damaged(file.name, 0, None, "the file is missing") from error
+            raise Corrupt(file.name, 0, None, "the file is missing") from error
         return FileCheck(source, _check_sum(source, file.base))
 
     def begin_copy(self, file: SealedFile) -> Copy:
@@ -273,25 +275,25 @@ class Archive:
         except OSError as error:
             kind = NoSpace if error.errno in NO_SPACE_ERRORS else SyncFailed
             raise kind(f"{copy.file.name}: {error}") from error
-        self.lift_fence(copy.file)
+        self.release_from_quarantine(copy.file)
         self.found(copy.file.base)
 
-    def lift_fence(self, file: SealedFile) -> None:
+    def release_from_quarantine(self, file: SealedFile) -> None:
         """The file has passed a check from end to end: open it again for the next reader."""
         self._open.pop(file.base, None)
-        self._repairs += file in self._fences.fenced
-        self._fences.lift(file)
+        self._repairs += file in self._quarantine.quarantined
+        self._quarantine.lift(file)
         self.catalogue.found(file.base)
 
 
 def no_archive() -> Archive:
     """Return an archive without files, for views that no one reads."""
     nowhere = SegmentDirectory(OsFiles(), Path())
-    return Archive(nowhere, Fences([], lambda _: False))
+    return Archive(nowhere, Quarantine([], lambda _: False))
 
 
 def _check_sum(source: Source, expected: int) -> Steps:
-    """Compare a file with its name. Raises Damaged."""
+    """Compare a file with its name. Raises Corrupt."""
     sum_, position = new_archive_sum(), 0
     while data := source.read(position, PIECE_BYTES):
         sum_.update(data)

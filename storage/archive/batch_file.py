@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final, TypeVar, cast
 
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.files import File, FileSystem, read_exactly
 from quorumlog.storage.format import (
     ARCHIVE_FOOTER,
@@ -18,10 +18,10 @@ from quorumlog.storage.format import (
     SUM,
     VERSION,
 )
-from quorumlog.storage.sealed_view import SealedView
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
-Report = Callable[[Damaged], None]
+Report = Callable[[Corrupt], None]
 _Place = TypeVar("_Place")
 
 # Reading across a gap costs less than another system call (about 4 us) up to here.
@@ -33,55 +33,57 @@ class BatchFile:
     unlinked.
     """
 
-    __slots__ = ("_file", "name", "origin", "view")
+    __slots__ = ("_file", "name", "offset_index", "origin")
 
-    def __init__(self, name: str, file: File, view: SealedView, origin: tuple[int, int] = (0, 0)) -> None:
+    def __init__(
+        self, name: str, file: File, offset_index: SealedOffsetIndex, origin: tuple[int, int] = (0, 0)
+    ) -> None:
         self.name = name
         self.origin = origin  # of an archive file: topic id, and what it replaces; see format.py
-        self.view = view
+        self.offset_index = offset_index
         self._file = file
 
     @classmethod
     def of_archive(cls, files: FileSystem, path: Path, report: Report | None = None) -> BatchFile:
-        """Open an archive file; `report` gets damage found later. Raises Damaged, FileNotFoundError."""
+        """Open an archive file; `report` gets damage found later. Raises Corrupt, FileNotFoundError."""
         file = files.open(path, writable=False)
         size = file.size()
         if size < ARCHIVE_HEADER_BYTES + ARCHIVE_FOOTER_BYTES:
-            raise Damaged(path.name, 0, None, f"size: {size} bytes is too small for an archive file")
+            raise Corrupt(path.name, 0, None, f"size: {size} bytes is too small for an archive file")
         header = _checked(file, path.name, 0, ARCHIVE_HEADER.size)
         magic, version, _, _, *origin = ARCHIVE_HEADER.unpack(header)
         if (magic, version) != (ARCHIVE_MAGIC, VERSION):
-            raise Damaged(path.name, 0, None, f"unexpected magic {magic!r} or version {version}")
+            raise Corrupt(path.name, 0, None, f"unexpected magic {magic!r} or version {version}")
         end = size - ARCHIVE_FOOTER_BYTES
         (position,) = ARCHIVE_FOOTER.unpack(_checked(file, path.name, end, ARCHIVE_FOOTER.size))
-        view = SealedView(file.map(size)[position:end], path.name, report, (file, position))
-        return cls(path.name, file, view, (origin[0], origin[1]))
+        offset_index = SealedOffsetIndex(file.map(size)[position:end], path.name, report, (file, position))
+        return cls(path.name, file, offset_index, (origin[0], origin[1]))
 
     @classmethod
     def of_segment(cls, files: FileSystem, log: Path) -> BatchFile:
-        """Open the log file of a sealed segment, with its view. Raises Damaged, FileNotFoundError."""
-        view = log.with_suffix(".view")
-        mapped = files.open(view, writable=False)
+        """Open the log file of a sealed segment, with its view. Raises Corrupt, FileNotFoundError."""
+        offset_index = log.with_suffix(".view")
+        mapped = files.open(offset_index, writable=False)
         return cls(
             log.name,
             files.open(log, writable=False),
-            SealedView(mapped.map(mapped.size()), view.name),
+            SealedOffsetIndex(mapped.map(mapped.size()), offset_index.name),
         )
 
     def read(self, position: int, size: int) -> bytes:
-        """Return bytes whose sums the caller checks. Raises Damaged if they are cut short."""
+        """Return bytes whose sums the caller checks. Raises Corrupt if they are cut short."""
         return read_exactly(self._file, self.name, position, size)
 
 
 def check_body(name: str, row: BatchRow, body: bytes) -> None:
-    """Raise Damaged if this is not the body of that batch, as the file of that name has it."""
+    """Raise Corrupt if this is not the body of that batch, as the file of that name has it."""
     if len(body) != row.body_size:
         reason = f"body: expected {row.body_size} bytes, got {len(body)}"
     elif (actual := crc32c(body)) != row.body_crc:
         reason = f"body crc: expected {row.body_crc:#010x}, got {actual:#010x}"
     else:
         return
-    raise Damaged(name, row.position, row.raft_index, reason)
+    raise Corrupt(name, row.position, row.raft_index, reason)
 
 
 def _checked(file: File, name: str, position: int, size: int) -> bytes:
@@ -89,7 +91,7 @@ def _checked(file: File, name: str, position: int, size: int) -> bytes:
     data = read_exactly(file, name, position, size + SUM.size)
     (stated,) = SUM.unpack_from(data, size)
     if stated != (actual := masked(crc32c(data[:size]))):
-        raise Damaged(name, position + size, None, f"crc: expected {stated:#010x}, got {actual:#010x}")
+        raise Corrupt(name, position + size, None, f"crc: expected {stated:#010x}, got {actual:#010x}")
     return data[:size]
 
 

@@ -1,6 +1,6 @@
 """Verification of rewritten archive files.
 
-It rereads the sources and the output, and determines the expected records independently of condense.py. A bug
+It rereads the sources and the output, and determines the expected records independently of rewrite.py . A bug
 in either module, or a bit flip, is thus detected before any node relies on the files. If there are very many
 keys, it checks a different sample each time.
 """
@@ -15,13 +15,13 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from quorumlog.proto.batch import ENCODING_MERGED, BatchColumns, decode_checked_batch
+from quorumlog.storage.archive.filtering import within
 from quorumlog.storage.archive.merging import must_split, split
-from quorumlog.storage.archive.order import Condensed, CondenseOrder
+from quorumlog.storage.archive.order import RewriteRequest, RewriteResult
 from quorumlog.storage.archive.source import Batch, TopicSource
-from quorumlog.storage.archive.thinning import within
 from quorumlog.storage.errors import StorageError
+from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.rewinds import rewound
-from quorumlog.storage.view import BatchRow
 
 KEYS: Final = 100_000  # that are followed, about; never much more than twice as many
 _KEY_BYTES: Final = 64  # from this length on, a key is followed by its hash
@@ -76,18 +76,18 @@ class Comparison:
     """Compares rewritten files with their sources. Iterate over `steps` to run it."""
 
     def __init__(
-        self, order: CondenseOrder, source: TopicSource, condensed: Condensed, product: TopicSource
+        self, order: RewriteRequest, source: TopicSource, rewritten: RewriteResult, product: TopicSource
     ) -> None:
         self._order = order
         self._source = source
         self._product = product
-        self._share = 1 + condensed.records // KEYS  # one key of so many is followed
-        self._dice = condensed.files[0]  # chooses them
+        self._share = 1 + rewritten.records // KEYS  # one key of so many is followed
+        self._dice = rewritten.files[0]  # chooses them
         self._newest: dict[bytes, _Newest] = {}  # of the keys that are followed
         self._redacted = order.redacted_offsets()
 
     def steps(self) -> Iterator[int]:
-        """Compare, and yield how many bytes were read. Raises Differs, Damaged."""
+        """Compare, and yield how many bytes were read. Raises Differs, Corrupt."""
         for partition, first in self._order.starts():
             self._newest.clear()
             yield from self._compare(partition, first)

@@ -26,10 +26,10 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.storage.archive.order import CondenseOrder
+from quorumlog.storage.archive.order import RewriteRequest
 from quorumlog.storage.archive.source import Batch
 from quorumlog.storage.format import ROW_WITH_OFFSETS
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 
 MERGED_BYTES: Final = 64 * 1024  # before compression; reading one record reads all of it
 MERGED_RECORDS: Final = 512  # bounds the work of a split
@@ -87,7 +87,7 @@ def oldest(row: BatchRow, body: bytes) -> BatchRow:
     return row._replace(raft_index=min(raft_indexes), append_time_ms=times_ms[0])
 
 
-def must_split(order: CondenseOrder, row: BatchRow, body: bytes, start: int) -> bool:
+def must_split(order: RewriteRequest, row: BatchRow, body: bytes, start: int) -> bool:
     """Say whether a compaction's lag, tombstone limit or start offset falls between the parts of a batch."""
     if row.encoding != ENCODING_MERGED or not order.newest_only:
         return False

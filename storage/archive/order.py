@@ -6,17 +6,17 @@ import json
 from dataclasses import asdict, dataclass, field
 from typing import Any, TypeAlias
 
-from quorumlog.storage.errors import Damaged, StorageError
+from quorumlog.storage.errors import Corrupt, StorageError
+from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.rewinds import rewound_ms
-from quorumlog.storage.view import BatchRow
 
 
-class CondensingFailed(StorageError):
+class RewriteFailed(StorageError):
     """An order failed; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
-class CondenseOrder:
+class RewriteRequest:
     """A request to rewrite a topic's older records. The files that it names are final."""
 
     topic_id: int
@@ -57,7 +57,7 @@ class CondenseOrder:
         return json.dumps(asdict(self))
 
     @classmethod
-    def from_json(cls, text: str) -> CondenseOrder:
+    def from_json(cls, text: str) -> RewriteRequest:
         """Read what `to_json` has written."""
         fields = _read(text)
         for name in ("extents", "redacted", "rewinds"):
@@ -66,7 +66,7 @@ class CondenseOrder:
 
 
 @dataclass(frozen=True, slots=True)
-class Condensed:
+class RewriteResult:
     """The archive files that an order produced. They are complete and durable; the node names them."""
 
     names: tuple[str, ...]  # for now
@@ -86,22 +86,22 @@ class Condensed:
     partition_tombstones: tuple[int, ...] = ()
 
 
-Outcome: TypeAlias = Condensed | Damaged | CondensingFailed
+Outcome: TypeAlias = RewriteResult | Corrupt | RewriteFailed
 
 
 def outcome_to_json(outcome: Outcome) -> str:
     """Return it as one line of text."""
-    if isinstance(outcome, Damaged):
+    if isinstance(outcome, Corrupt):
         return json.dumps({"damaged": [outcome.file, outcome.position, outcome.entry, outcome.reason]})
-    return json.dumps(asdict(outcome) if isinstance(outcome, Condensed) else {"failed": str(outcome)})
+    return json.dumps(asdict(outcome) if isinstance(outcome, RewriteResult) else {"failed": str(outcome)})
 
 
 def outcome_from_json(text: str) -> Outcome:
     """Read what `outcome_to_json` has written."""
     fields = _read(text)
     if "damaged" in fields:
-        return Damaged(*fields["damaged"])
-    return CondensingFailed(fields["failed"]) if "failed" in fields else Condensed(**fields)
+        return Corrupt(*fields["damaged"])
+    return RewriteFailed(fields["failed"]) if "failed" in fields else RewriteResult(**fields)
 
 
 def _read(text: str) -> dict[str, Any]:

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from quorumlog.storage.archive.batch_file import BatchFile, check_body, runs
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.keyring import NO_KEYS, Keyring
+from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.view import BatchRow
 
 Batch: TypeAlias = tuple[BatchRow, bytes]  # and its body
 Place: TypeAlias = tuple[int, str]  # a file: its base or sum, and its suffix
@@ -41,11 +41,11 @@ class TopicSource:
         """Yield a partition's batches, decrypted, from the one that holds `offset`. Raises StorageError."""
         for place in self._places:
             file = self._open(place)
-            view = file.view
-            end = view.next_offset(topic_id, partition) or 0
+            offset_index = file.offset_index
+            end = offset_index.next_offset(topic_id, partition) or 0
             while offset < end:
-                begins = max(offset, view.first_offset(topic_id, partition) or 0)
-                rows = view.rows(topic_id, partition, begins, _READ_BYTES, _READ_BATCHES)
+                begins = max(offset, offset_index.first_offset(topic_id, partition) or 0)
+                rows = offset_index.rows(topic_id, partition, begins, _READ_BYTES, _READ_BATCHES)
                 if not rows:
                     break
                 yield from starmap(self._keyring.decrypt, _read(file, rows))
@@ -64,7 +64,7 @@ class OpenFiles:
         self._mapped = 0  # bytes of their views
 
     def open(self, place: Place) -> BatchFile:
-        """Return a file. Raises Damaged."""
+        """Return a file. Raises Corrupt."""
         file = self._files.get(place)
         if file is not None:
             self._files.move_to_end(place)
@@ -72,11 +72,11 @@ class OpenFiles:
         try:
             file = self._files[place] = self._opened(*place)
         except FileNotFoundError as error:
-            raise Damaged(Path(error.filename).name, 0, None, "the file is missing") from error
-        self._mapped += file.view.size_bytes
+            raise Corrupt(Path(error.filename).name, 0, None, "the file is missing") from error
+        self._mapped += file.offset_index.size_bytes
         while len(self._files) > OPEN_FILES or (self._mapped > MAPPED_BYTES and len(self._files) > 1):
             _, oldest = self._files.popitem(last=False)
-            self._mapped -= oldest.view.size_bytes
+            self._mapped -= oldest.offset_index.size_bytes
         return file
 
     def _opened(self, base: int, suffix: str) -> BatchFile:

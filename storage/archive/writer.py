@@ -7,7 +7,7 @@ from typing import Final
 
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.archive.merging import first_append_time_ms
-from quorumlog.storage.archive.order import CondenseOrder
+from quorumlog.storage.archive.order import RewriteRequest
 from quorumlog.storage.errors import SyncFailed
 from quorumlog.storage.files import SYNC_BYTES, write_all
 from quorumlog.storage.format import (
@@ -15,15 +15,15 @@ from quorumlog.storage.format import (
     ARCHIVE_HEADER,
     ARCHIVE_HEADER_BYTES,
     ARCHIVE_MAGIC,
+    OFFSET_INDEX_ROW,
+    OFFSET_INDEX_WITH_HOLES,
+    OFFSET_INDEX_WITH_TIMESTAMPS,
     SUM,
     VERSION,
-    VIEW_ROW,
-    VIEW_WITH_HOLES,
-    VIEW_WITH_TIMESTAMPS,
     new_archive_sum,
 )
+from quorumlog.storage.offset_index import BatchRow, PartitionKey, Tables, encode_offset_index
 from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.view import BatchRow, PartitionKey, Tables, encode_view
 
 FILE_BYTES: Final = 128 << 20
 FILE_BATCHES: Final = 400_000  # their rows take 32 MB of memory
@@ -51,7 +51,7 @@ class ArchiveWriter:
     def __init__(
         self,
         directory: SegmentDirectory,
-        order: CondenseOrder,
+        order: RewriteRequest,
         mark: str,
         file_bytes: int,
     ) -> None:
@@ -66,7 +66,7 @@ class ArchiveWriter:
         self._ends = [end for _, end in order.extents]
         self._reached = [first for first, _ in order.extents]
         self._bases = min(order.segments, default=order.next_base), order.next_base
-        self._flags = VIEW_WITH_HOLES | (VIEW_WITH_TIMESTAMPS if order.with_timestamps else 0)
+        self._flags = OFFSET_INDEX_WITH_HOLES | (OFFSET_INDEX_WITH_TIMESTAMPS if order.with_timestamps else 0)
         self._mark = mark
         self._file_bytes = file_bytes
         self._partition = 0  # of the batch that came last
@@ -105,7 +105,7 @@ class ArchiveWriter:
         if tables is None:
             tables = self._tables[partition] = Tables(self._reached[partition], bytearray(), None)
         assert row.next_offset > self._reached[partition], "offsets rise"
-        tables.rows += VIEW_ROW.pack(*row._replace(position=position))  # type: ignore[operator]
+        tables.rows += OFFSET_INDEX_ROW.pack(*row._replace(position=position))  # type: ignore[operator]
         self._reached[partition] = row.next_offset
         first, last = self._times
         since_ms = first_append_time_ms(row)
@@ -130,7 +130,7 @@ class ArchiveWriter:
             for number, reached in enumerate(self._reached)
         ]
         position = self._written + len(self._buffer)
-        self._write(encode_view(self._bases, self._times, self._flags, parts))
+        self._write(encode_offset_index(self._bases, self._times, self._flags, parts))
         footer = ARCHIVE_FOOTER.pack(position)
         self._write(footer + SUM.pack(masked(crc32c(footer))))
         self._flush()

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extents
-from quorumlog.storage.errors import Damaged, NotHere, Unreadable
+from quorumlog.storage.errors import Corrupt, NotHere, Unreadable
 from quorumlog.storage.loader import Loader
-from quorumlog.storage.sealed_view import SealedView
-from quorumlog.storage.view import NO_TIMESTAMP
+from quorumlog.storage.offset_index import NO_TIMESTAMP
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 
 class FileSummary(NamedTuple):
@@ -64,10 +64,13 @@ class ArchiveCatalogue:
     """Caches each file's directory, and each topic's extents until its files change."""
 
     def __init__(
-        self, open_view: Callable[[int], SealedView], is_usable: Callable[[int], bool], loader: Loader
+        self,
+        open_offset_index: Callable[[int], SealedOffsetIndex],
+        is_usable: Callable[[int], bool],
+        loader: Loader,
     ) -> None:
-        """`is_usable`: the file is on this node and not fenced. `open_view` fences a corrupt one."""
-        self._open_view = open_view
+        """`is_usable`: the file is on this node and not fenced. `open_offset_index` fences a corrupt one."""
+        self._open_offset_index = open_offset_index
         self._is_usable = is_usable
         self._loader = loader
         self._summaries: dict[int, FileSummary] = {}
@@ -110,20 +113,20 @@ class ArchiveCatalogue:
         summaries, count = {}, 0
         for file in files:
             try:
-                summaries[file] = summary = _summary_of(self._open_view(file))
+                summaries[file] = summary = _summary_of(self._open_offset_index(file))
             except Unreadable:
                 raise
-            except (Damaged, NotHere):
+            except (Corrupt, NotHere):
                 continue
             if (count := count + len(summary.ends)) >= STEP_EXTENTS:
                 break
         return summaries
 
 
-def _summary_of(view: SealedView) -> FileSummary:
-    ends = array("Q", [end for _, end in view.partitions()])
+def _summary_of(offset_index: SealedOffsetIndex) -> FileSummary:
+    ends = array("Q", [end for _, end in offset_index.partitions()])
     sizes, largest = array("I", [0]) * len(ends), array("q", [NO_TIMESTAMP]) * len(ends)
-    for (_, partition), _, size, largest_ms in view.extents():
+    for (_, partition), _, size, largest_ms in offset_index.extents():
         sizes[partition], largest[partition] = size, largest_ms
-    times = view.first_append_time_ms, view.last_append_time_ms
-    return FileSummary(*times, view.next_base, ends, sizes, largest)
+    times = offset_index.first_append_time_ms, offset_index.last_append_time_ms
+    return FileSummary(*times, offset_index.next_base, ends, sizes, largest)

@@ -9,10 +9,10 @@ from functools import partial
 from typing import NamedTuple
 
 from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extents
-from quorumlog.storage.errors import Damaged, Unreadable
+from quorumlog.storage.errors import Corrupt, Unreadable
 from quorumlog.storage.loader import Loader
-from quorumlog.storage.sealed_view import SealedView
-from quorumlog.storage.view import PartitionKey
+from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 _NONE = Extents()
 
@@ -33,10 +33,10 @@ class _Summary(NamedTuple):
 class SegmentCatalogue:
     """Covers a contiguous range of segments. It loads the newest first, since most readers are there."""
 
-    def __init__(self, open_view: Callable[[int], SealedView], loader: Loader) -> None:
+    def __init__(self, open_offset_index: Callable[[int], SealedOffsetIndex], loader: Loader) -> None:
         self.times: dict[int, SegmentTimes] = {}  # by base
-        self.holes: dict[int, Damaged] = {}  # by base
-        self._open_view = open_view
+        self.holes: dict[int, Corrupt] = {}  # by base
+        self._open_offset_index = open_offset_index
         self._loader = loader
         self._extents = defaultdict[PartitionKey, Extents](Extents)
         self._oldest = self._newest = 0  # bases; 0: nothing is loaded
@@ -47,7 +47,7 @@ class SegmentCatalogue:
         return self._extents.get(key) or _NONE
 
     def load(self, bases: tuple[int, ...], sealed: int, is_enough: Callable[[], bool]) -> None:
-        """Load the first `sealed` segments: all new ones, then older ones as needed. Raises Cold, Damaged."""
+        """Load the first `sealed` segments: all new ones, then older ones as needed. Raises Cold, Corrupt."""
         while self._newest and (first := bisect_right(bases, self._newest)) < sealed:
             self._step(bases[first : min(sealed, first + STEP_FILES)], Extents.append)
         while (end := bisect_left(bases, self._oldest) if self._oldest else sealed) and not is_enough():
@@ -60,7 +60,7 @@ class SegmentCatalogue:
             return
         self._oldest = max(self._oldest, base)
         self.times = {each: times for each, times in self.times.items() if each >= base}
-        self.holes = {each: damage for each, damage in self.holes.items() if each >= base}
+        self.holes = {each: corruption for each, corruption in self.holes.items() if each >= base}
         for key in [key for key, extents in self._extents.items() if extents.files[0] < base]:
             extents = self._extents[key]
             extents.drop(bisect_left(extents.files, base))
@@ -85,7 +85,7 @@ class SegmentCatalogue:
         self._version += 1
         for base, summary in zip(bases, summaries, strict=False):
             self._oldest, self._newest = min(self._oldest or base, base), max(self._newest, base)
-            if isinstance(summary, Damaged):
+            if isinstance(summary, Corrupt):
                 self.holes[base] = summary
                 continue
             self.times[base] = summary.times
@@ -93,19 +93,23 @@ class SegmentCatalogue:
                 add(self._extents[key], base, end, size, largest_ms)
         summaries.clear()  # the lookup keeps its results, and may load thousands of segments
 
-    def _read(self, bases: Sequence[int]) -> list[_Summary | Damaged]:
-        summaries: list[_Summary | Damaged] = []
+    def _read(self, bases: Sequence[int]) -> list[_Summary | Corrupt]:
+        summaries: list[_Summary | Corrupt] = []
         count = 0
         for base in bases:
             try:
-                view = self._open_view(base)
-                times = SegmentTimes(view.first_append_time_ms, view.last_append_time_ms, view.next_base)
-                summaries.append(_Summary(times, list(view.extents())))
-                count += view.partition_count
+                offset_index = self._open_offset_index(base)
+                times = SegmentTimes(
+                    offset_index.first_append_time_ms,
+                    offset_index.last_append_time_ms,
+                    offset_index.next_base,
+                )
+                summaries.append(_Summary(times, list(offset_index.extents())))
+                count += offset_index.partition_count
             except Unreadable:
                 raise
-            except Damaged as damage:
-                summaries.append(damage)
+            except Corrupt as corruption:
+                summaries.append(corruption)
             if count >= STEP_EXTENTS:
                 break
         return summaries

@@ -50,7 +50,7 @@ def counted(log):
         add(file, "bytes", size)
         return pread(file, size, position)
 
-    for cache in (log.views._open, log.archive._open, log._sealed._open):
+    for cache in (log.offset_indexes._open, log.archive._open, log._sealed._open):
         cache.clear()
     cold_disk = patch.multiple(OsFile, __init__=opened, pread=read, pread_cached=lambda *_: None)
     with cold_disk, cProfile.Profile(builtins=False, subcalls=False) as profile:

@@ -14,8 +14,8 @@ from quorumlog.backup.rotation import TURNS, Rotation
 from quorumlog.backup.target import DirectoryTarget
 from quorumlog.node.raft_group.backup_leases import HOLD_S_MAX
 from quorumlog.proto.service_pb2 import LEASE_STEP_RENEW
-from quorumlog.storage.format import ARCHIVE_FOOTER, ARCHIVE_FOOTER_BYTES, VIEW_WITH_TIMESTAMPS
-from quorumlog.storage.sealed_view import ViewHeader
+from quorumlog.storage.format import ARCHIVE_FOOTER, ARCHIVE_FOOTER_BYTES, OFFSET_INDEX_WITH_TIMESTAMPS
+from quorumlog.storage.sealed_offset_index import OffsetIndexHeader
 from tests.backup.test_backup import back_up, content, fill, log, silent
 from tests.backup.test_restorable import During, restored
 
@@ -111,8 +111,11 @@ async def test_files_store_their_largest_timestamps(log, target):
     (file,) = (await back_up(log, target)).topics[0].files
     data = target.read(file.name)
     (position,) = ARCHIVE_FOOTER.unpack_from(data, -ARCHIVE_FOOTER_BYTES)
-    view = data[position:-ARCHIVE_FOOTER_BYTES]
-    assert ViewHeader.decode(view, len(view), file.name).flags & VIEW_WITH_TIMESTAMPS
+    offset_index = data[position:-ARCHIVE_FOOTER_BYTES]
+    assert (
+        OffsetIndexHeader.decode(offset_index, len(offset_index), file.name).flags
+        & OFFSET_INDEX_WITH_TIMESTAMPS
+    )
 
 
 def test_a_saved_allowance_is_not_spent_at_once(target):

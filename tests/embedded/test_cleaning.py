@@ -17,7 +17,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.checksum import crc32c
 from quorumlog.raft.maintenance import archive_keeper, retention
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from tests.embedded.test_redactions import cleaner_of, group_of, passes, redact, send, values
 from tests.model.kafka import send_as_kafka
 from tests.node.test_compaction import until
@@ -308,8 +308,8 @@ async def test_a_corrupt_archive_file_stays_local(tmp_path):
         assert "DAMAGE" in alarms(log)
         async with log.consumer("orders", start=1, end="latest") as consumer:
             assert [each.value async for each in consumer] == [b"new"]
-        with pytest.raises(Damaged):
-            group_of(log).log.views.rows(topic.topic_id, 0, 0, 0, 1)
+        with pytest.raises(Corrupt):
+            group_of(log).log.offset_indexes.rows(topic.topic_id, 0, 0, 0, 1)
         await log.trim_topic("orders", 2)
         await until(lambda: not path.exists() and not alarms(log))
         assert await values(log) == []

@@ -79,7 +79,9 @@ async def test_times_ascend_in_segments_and_archives_and_after_a_restart(tmp_pat
         assert await check_times(log, 175) == times
         machine = group_of(log).machine
         newest = machine.archives.topics[machine.topics.named("orders").topic_id].files[-1]
-        assert machine.views.archive.open(newest).view.last_append_time_ms == times[-1], "it spans the rewind"
+        assert machine.offset_indexes.archive.open(newest).offset_index.last_append_time_ms == times[-1], (
+            "it spans the rewind"
+        )
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
         assert await check_times(log, 175) == times
 

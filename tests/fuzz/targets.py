@@ -43,22 +43,22 @@ from quorumlog.raft.base.errors import DamagedHardState
 from quorumlog.raft.base.messages import expand
 from quorumlog.raft.hard_state import Saved
 from quorumlog.raft.network.wire import ATTACHMENT_BYTES_MAX, Decoder, WireError, encode
-from quorumlog.storage.errors import Damaged, UnknownVersion, WrongIdentity
+from quorumlog.storage.errors import Corrupt, UnknownVersion, WrongIdentity
 from quorumlog.storage.format import (
     FRAME_SUMMED_BYTES,
     INDEX_HEADER,
     INDEX_HEADER_BYTES,
     MANIFEST,
+    OFFSET_INDEX_DIRECTORY,
+    OFFSET_INDEX_HEADER,
+    OFFSET_INDEX_HEADER_BYTES,
+    OFFSET_INDEX_ROW,
+    OFFSET_INDEX_ROW_NUMBER,
     SEGMENT_HEADER,
     SEGMENT_HEADER_BYTES,
-    STATE_HEADER,
+    SNAPSHOT_HEADER,
     SYNCED_SLOT,
     SYNCED_SLOT_POSITIONS,
-    VIEW_DIRECTORY,
-    VIEW_HEADER,
-    VIEW_HEADER_BYTES,
-    VIEW_ROW,
-    VIEW_ROW_NUMBER,
 )
 from quorumlog.storage.frame import (
     BadFrame,
@@ -70,10 +70,10 @@ from quorumlog.storage.frame import (
 )
 from quorumlog.storage.index import Index
 from quorumlog.storage.manifest import LogIdentity, Manifest
-from quorumlog.storage.sealed_view import SealedView
+from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.state import decode_state, encode_state
-from quorumlog.storage.view import ActiveView, BatchRow
+from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from quorumlog.storage.watermark import ReadSlots, encode_slot
 from tests.kafka import wire as kafka_wire
 
@@ -154,13 +154,15 @@ def _true_header(raw: bytearray) -> None:
 
 
 def _view() -> bytes:
-    view = ActiveView(1)
-    view.ensure(7, 0)
-    view.ensure(7, 1, 40)
+    offset_index = ActiveOffsetIndex(1)
+    offset_index.ensure(7, 0)
+    offset_index.ensure(7, 1, 40)
     header, body = encode_values([b"x"] * 3, 5)
     for number in range(4):
-        view.add(7, 0, BatchRow.of(header, 2 + number, 3 * number, 10 + number, 5000 + number * len(body)))
-    return view.to_bytes(9)
+        offset_index.add(
+            7, 0, BatchRow.of(header, 2 + number, 3 * number, 10 + number, 5000 + number * len(body))
+        )
+    return offset_index.to_bytes(9)
 
 
 def _page() -> bytes:
@@ -230,19 +232,21 @@ def _seal_message(raw: bytearray) -> None:
 
 def _seal_view(raw: bytearray) -> None:
     """Tables, directory and header: all sums there are, so that nonsense is believed."""
-    if len(raw) < VIEW_HEADER_BYTES:
+    if len(raw) < OFFSET_INDEX_HEADER_BYTES:
         return
-    fields = list(VIEW_HEADER.unpack_from(raw))
+    fields = list(OFFSET_INDEX_HEADER.unpack_from(raw))
     fields[8] = len(raw)
-    end = min(len(raw), VIEW_HEADER_BYTES + fields[9] * VIEW_DIRECTORY.size)
-    for at in range(VIEW_HEADER_BYTES, end - VIEW_DIRECTORY.size + 1, VIEW_DIRECTORY.size):
-        entry = list(VIEW_DIRECTORY.unpack_from(raw, at))
-        size = entry[2] * VIEW_ROW.size + (entry[4] - entry[3]) * VIEW_ROW_NUMBER.size
+    end = min(len(raw), OFFSET_INDEX_HEADER_BYTES + fields[9] * OFFSET_INDEX_DIRECTORY.size)
+    for at in range(
+        OFFSET_INDEX_HEADER_BYTES, end - OFFSET_INDEX_DIRECTORY.size + 1, OFFSET_INDEX_DIRECTORY.size
+    ):
+        entry = list(OFFSET_INDEX_DIRECTORY.unpack_from(raw, at))
+        size = entry[2] * OFFSET_INDEX_ROW.size + (entry[4] - entry[3]) * OFFSET_INDEX_ROW_NUMBER.size
         entry[6] = crc32c(bytes(raw[entry[5] : entry[5] + size]))
-        VIEW_DIRECTORY.pack_into(raw, at, *entry)
-    fields[10] = crc32c(bytes(raw[VIEW_HEADER_BYTES:end]))
-    VIEW_HEADER.pack_into(raw, 0, *fields)
-    _seal_at(VIEW_HEADER.size)(raw)
+        OFFSET_INDEX_DIRECTORY.pack_into(raw, at, *entry)
+    fields[10] = crc32c(bytes(raw[OFFSET_INDEX_HEADER_BYTES:end]))
+    OFFSET_INDEX_HEADER.pack_into(raw, 0, *fields)
+    _seal_at(OFFSET_INDEX_HEADER.size)(raw)
 
 
 def _seal_index(raw: bytearray) -> None:
@@ -303,14 +307,14 @@ def _check_sent_batch(raw: bytes) -> object:
 
 
 def _decode_view(raw: bytes) -> object:
-    view = SealedView(memoryview(raw), "fuzzed.view")
+    offset_index = SealedOffsetIndex(memoryview(raw), "fuzzed.view")
     found: list[object] = []
-    for (topic_id, partition), next_offset in list(view.partitions())[:50]:
-        first = view.first_offset(topic_id, partition)
-        found.append(view.next_offset(topic_id, partition))
+    for (topic_id, partition), next_offset in list(offset_index.partitions())[:50]:
+        first = offset_index.first_offset(topic_id, partition)
+        found.append(offset_index.next_offset(topic_id, partition))
         if first is not None and first < next_offset:
-            found.append(view.rows(topic_id, partition, first, MIB, 10))
-            found.append(view.row_at_time(topic_id, partition, 11))
+            found.append(offset_index.rows(topic_id, partition, first, MIB, 10))
+            found.append(offset_index.row_at_time(topic_id, partition, 11))
     return found
 
 
@@ -350,7 +354,7 @@ def _decode_kafka_batch(raw: bytes) -> object:
     """What the listener accepts, native readers decode, and redaction thins."""
     header, body = kafka_batches.checked(memoryview(raw), BATCH_BYTES_MAX)
     ParsedBatch(header, body)
-    return decode_batch(header, body).records(), kafka_records.thin(body, [0])
+    return decode_batch(header, body).records(), kafka_records.filter_records(body, [0])
 
 
 TARGETS = {
@@ -387,21 +391,21 @@ TARGETS = {
         Target("token", lambda raw: str(Token.parse(raw).merged(_TOKEN)), (BadToken,), [_TOKEN]),
         Target("identity", _identify, (BadIdentity,), [b"quorumlog://c/client/x\0quorumlog://c/role/admin"]),
         Target(
-            "manifest", lambda raw: Manifest.decode(raw, IDENTITY), (Damaged, UnknownVersion, WrongIdentity),
+            "manifest", lambda raw: Manifest.decode(raw, IDENTITY), (Corrupt, UnknownVersion, WrongIdentity),
             [Manifest.initial(IDENTITY).encode(IDENTITY)], _seal_at(MANIFEST.size),
         ),
         Target(
-            "state", lambda raw: decode_state(raw, 5, "fuzzed.state"), (Damaged, UnknownVersion),
-            [encode_state(5, b"the state")], _seal_at(STATE_HEADER.size),
+            "state", lambda raw: decode_snapshot(raw, 5, "fuzzed.state"), (Corrupt, UnknownVersion),
+            [encode_snapshot(5, b"the state")], _seal_at(SNAPSHOT_HEADER.size),
         ),
-        Target("view", _decode_view, (Damaged, UnknownVersion), [_view()], _seal_view),
+        Target("view", _decode_view, (Corrupt, UnknownVersion), [_view()], _seal_view),
         Target(
             "index", _decode_index, (), [Index.encode(5, [(4096, 60, 1), (4156, 70, 2)], 99)],
             _seal_index,
         ),
         Target(
             "header", lambda raw: SegmentHeader.decode(raw, IDENTITY, 9, "fuzzed.log"),
-            (Damaged, UnknownVersion, WrongIdentity), [_page()], _seal_at(SEGMENT_HEADER.size),
+            (Corrupt, UnknownVersion, WrongIdentity), [_page()], _seal_at(SEGMENT_HEADER.size),
         ),
         Target("slots", lambda raw: ReadSlots(raw.ljust(SEGMENT_HEADER_BYTES, b"\0"), 9), (), [_page()]),
         Target(

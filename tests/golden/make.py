@@ -26,7 +26,7 @@ from quorumlog.storage.format import (
 )
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
-from quorumlog.storage.view import ActiveView, BatchRow
+from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
 
 IDENTITY = LogIdentity(bytes(range(16)), 0, bytes(range(16, 32)))
 OPTIONS = LogOptions(segment_bytes=16 * 1024, segment_entries=4, reserve_bytes=0)
@@ -39,7 +39,7 @@ def make(group: Path) -> list[Frame]:
     """Write the log: 14 entries in 4 segments, then drop the first segment; return all entries."""
     log = Log.open(group, IDENTITY, OsFiles(stamps=False), OPTIONS)
     frames = []
-    view = ActiveView(1)
+    offset_index = ActiveOffsetIndex(1)
     offset = 0
     for index in range(1, ENTRIES + 1):
         term = 1 + index // 6
@@ -52,19 +52,19 @@ def make(group: Path) -> list[Frame]:
         frame = Frame.build(index, term, kind, parts, flags, log.last_chain)
         log.append([frame])
         if frame.starts_segment and index > 1:
-            log.seal(view.base, view, b"state as of %d" % (index - 1))
-            following = ActiveView(index)
-            for key, next_offset in view.partitions():
+            log.seal(offset_index.base, offset_index, b"state as of %d" % (index - 1))
+            following = ActiveOffsetIndex(index)
+            for key, next_offset in offset_index.partitions():
                 following.ensure(*key, next_offset)
-            view = following
+            offset_index = following
         if index == TOPIC:
-            view.ensure(TOPIC, 0)
-            view.ensure(TOPIC, 1)
+            offset_index.ensure(TOPIC, 0)
+            offset_index.ensure(TOPIC, 1)
         elif kind == KIND_COMMANDS:
             header, _ = batch(index)
             end = log.segments[-1].size_bytes
             row = BatchRow.of(header, index, offset, TIME_MS + index, end - header.body_size)
-            view.add(TOPIC, 0, row)
+            offset_index.add(TOPIC, 0, row)
             offset = row.next_offset
         frames.append(frame)
     log.drop_before(log.bases[1])

@@ -10,8 +10,8 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from quorumlog.storage.archive.condense import Condenser
-from quorumlog.storage.archive.order import Condensed, CondenseOrder
+from quorumlog.storage.archive.order import RewriteRequest, RewriteResult
+from quorumlog.storage.archive.rewrite import TopicRewriter
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.archive.writer import name_files
 from quorumlog.storage.files import OsFiles
@@ -24,15 +24,15 @@ END = 13
 EXTENTS = (4, 16), (0, 0)
 
 
-def make(directory: Path, *, newest_only: bool, merges: bool = False) -> Condensed:
+def make(directory: Path, *, newest_only: bool, merges: bool = False) -> RewriteResult:
     """Write a file; return what is known of it."""
     directory.mkdir(exist_ok=True)
     log, archive = (SegmentDirectory(OsFiles(stamps=False), path) for path in (LOG, directory))
-    order = CondenseOrder(TOPIC, 0, (), BASES, END, EXTENTS, newest_only=newest_only, merges=merges)
-    condenser = Condenser(order, OpenFiles(log, archive), "golden")
-    for _ in condenser.steps():
+    order = RewriteRequest(TOPIC, 0, (), BASES, END, EXTENTS, newest_only=newest_only, merges=merges)
+    rewriter = TopicRewriter(order, OpenFiles(log, archive), "golden")
+    for _ in rewriter.steps():
         pass
-    made = condenser.condensed
+    made = rewriter.rewritten
     assert made is not None
     name_files(archive, made.names, made.files)
     return made

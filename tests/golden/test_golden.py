@@ -17,7 +17,7 @@ from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.log import Log
-from quorumlog.storage.view import ActiveView
+from quorumlog.storage.offset_index import ActiveOffsetIndex
 from tests.golden import make, make_archive, make_cleaned
 from tests.previous import records
 
@@ -36,7 +36,7 @@ def test_every_version_opens_and_holds_the_written_entries(version: Path, tmp_pa
     log = Log.open(tmp_path / "data" / "group-0", make.IDENTITY, options=make.OPTIONS)
     assert (log.first_index, log.last_index) == (5, 14)
     assert log.recovery.is_clean
-    assert not log.recovery.fenced
+    assert not log.recovery.quarantined
     expected = entries(version)
     assert log.term_at(4) == expected[3]["term"]
     for index in range(log.first_index, log.last_index + 1):
@@ -54,7 +54,7 @@ def test_every_version_opens_and_holds_the_written_entries(version: Path, tmp_pa
             batch = header.commands[0].operations[0].append.batch
             columns = decode_batch(batch, bytes(frame.payload())[position:])
             assert columns.values == [b"value of entry %d" % index, None]
-    base, state = log.load_state()
+    base, state = log.load_snapshot()
     assert (base, state) == (13, b"state as of 12")
     log.close()
 
@@ -63,15 +63,15 @@ def test_every_version_opens_and_holds_the_written_entries(version: Path, tmp_pa
 def test_every_version_serves_records_by_offset_and_takes_appends(version: Path, tmp_path: Path) -> None:
     shutil.copytree(version, tmp_path / "data")
     log = Log.open(tmp_path / "data" / "group-0", make.IDENTITY, options=make.OPTIONS)
-    active = ActiveView(13)
+    active = ActiveOffsetIndex(13)
     active.ensure(make.TOPIC, 0, 16)
-    log.views.begin(active)
-    located = log.views.rows(make.TOPIC, 0, 5, 10_000, 100)
+    log.offset_indexes.begin(active)
+    located = log.offset_indexes.rows(make.TOPIC, 0, 5, 10_000, 100)
     assert [row.base_offset for _, row in located] == [4, 6, 8, 10, 12, 14]
     for base, row in located:
         body = log.read_body(base, row.position, row.body_size)
         assert decode_batch(row.header(), body).values[0] == b"value of entry %d" % row.raft_index
-    assert log.views.offset_at_time(make.TOPIC, 0, make.TIME_MS + 9) == (10, make.TIME_MS + 9)
+    assert log.offset_indexes.offset_at_time(make.TOPIC, 0, make.TIME_MS + 9) == (10, make.TIME_MS + 9)
     frame = make.Frame.build(15, 9, KIND_COMMANDS, make.produce(15), 0, log.last_chain)
     log.append([frame])
     log.close()
@@ -94,12 +94,12 @@ def test_this_build_writes_version_2_to_the_byte(tmp_path: Path) -> None:
 @pytest.mark.parametrize("newest_only", [False, True])
 @pytest.mark.parametrize("merges", [False, True])
 def test_archive_files_are_written_and_read_as_ever(newest_only: bool, merges: bool, tmp_path: Path) -> None:
-    condensed = make_archive.make(tmp_path, newest_only=newest_only, merges=merges)
-    (name,) = condensed.files
+    rewritten = make_archive.make(tmp_path, newest_only=newest_only, merges=merges)
+    (name,) = rewritten.files
     kept = HERE / "archive" / f"{name:020}.data"
     assert (tmp_path / kept.name).read_bytes() == kept.read_bytes()
     file = BatchFile.of_archive(OsFiles(), kept, lambda _: None)
-    rows = file.view.rows(make.TOPIC, 0, 4, 10_000, 100)
+    rows = file.offset_index.rows(make.TOPIC, 0, 4, 10_000, 100)
     read = {
         row.base_offset + delta: value
         for row in rows

@@ -123,7 +123,7 @@ def test_a_state_has_all_of_it(node: MachineOnLog) -> None:
         archive(archived(node).raft_index, 9, 8, newest_only=True, tombstones_before=5, deletes_gone=[1])
     )
     state = node.machine.snapshot()
-    again = LogMachine(node.log.views)
+    again = LogMachine(node.log.offset_indexes)
     again.restore(node.machine.applied_index + 1, state)
     assert again.archives.topics == node.machine.archives.topics
     assert again.snapshot() == state

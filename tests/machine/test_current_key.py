@@ -41,7 +41,7 @@ def test_each_key_keeps_its_count_over_rotations_deletions_and_restarts(tmp_path
         assert count_after(node, use(0), append(TOPIC), delete(TOPIC)) == 0
         count_after(node, *(create(f"later-{number}") for number in range(4)))
     with machine_on_log(tmp_path, segment_entries=2) as node:
-        assert node.log.load_state()[0] > 9, "the counts come from a state"
+        assert node.log.load_snapshot()[0] > 9, "the counts come from a state"
         assert [count_after(node, use(key_id)) for key_id in (7, 8)] == [6, 1]
 
 

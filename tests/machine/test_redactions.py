@@ -29,7 +29,7 @@ def test_redactions_add_up_and_survive_a_restart(node: MachineOnLog) -> None:
     assert node.one(redact(0, 3)) == (RecordsRedacted(TOPIC),)
     node.one(redact(0, 1, 3))
     node.one(redact(1, 5))
-    again = LogMachine(node.machine.views)
+    again = LogMachine(node.machine.offset_indexes)
     again.restore(node.machine.applied_index + 1, node.machine.snapshot())
     for machine in (node.machine, again):
         assert machine.redactions.hidden(TOPIC, 0) == (1, 3)

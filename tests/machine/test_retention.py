@@ -96,10 +96,10 @@ def test_states_are_equal_wherever_replay_began(node: MachineOnLog, tmp_path: Pa
     node.one(open_producer())
     node.one(move(node, 9))
     node.one(append(1, [b"x"]))
-    header, state = node.log.header_of(9), node.log.open_state(9)
+    header, state = node.log.header_of(9), node.log.open_snapshot(9)
     with machine_on_log(tmp_path / "other", segment_entries=4) as other:
         other.log.install(header, state.read(0, state.size))
-        base, loaded = other.log.load_state()
+        base, loaded = other.log.load_snapshot()
         other.machine.restore(base, loaded)
         for index in range(base, node.log.last_index + 1):
             other.take(node.log.read(index))
@@ -123,10 +123,10 @@ def test_a_machine_that_starts_over_keeps_the_topics_that_readers_hold(
         held = other.machine.topics.named("orders")
         assert held is not None
         other.machine.take_changed()
-        state = node.log.open_state(13)
+        state = node.log.open_snapshot(13)
         other.log.install(node.log.header_of(13), state.read(0, state.size))
-        other.machine.restore(*other.log.load_state())
+        other.machine.restore(*other.log.load_snapshot())
         assert other.machine.topics.named("orders") is held
         assert held.partitions[0].next_offset == offsets(node)["orders"][0][1] - 2
         assert other.machine.take_changed().keys() == {(1, 0), (1, 1), (5, 0)}
-        assert other.machine.views.earliest_offset(1, 0) == held.partitions[0].next_offset
+        assert other.machine.offset_indexes.earliest_offset(1, 0) == held.partitions[0].next_offset

@@ -11,7 +11,7 @@ import pytest
 from quorumlog.node.machine.state_cut import StateCut
 from quorumlog.node.machine.state_interval import LOG_PER_STATE, SEGMENTS_MAX, StateInterval
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.errors import StateLost
+from quorumlog.storage.errors import SnapshotLost
 from quorumlog.storage.log import Log
 from tests.support.commands import IDENTITY, create, delete, machine_on_log
 
@@ -85,7 +85,7 @@ def test_a_log_with_few_states_starts_from_each_of_them(tmp_path: Path) -> None:
         for number in range(90):
             node.one(create(f"topic-{number}"))
         bases = node.log.bases
-        began_with = {base for base in bases if node.log.has_state(base)}
+        began_with = {base for base in bases if node.log.has_snapshot(base)}
         assert 5 < len(began_with) < len(bases) - 5
         expected = node.machine.snapshot()
     everything = states_of(tmp_path / "log")
@@ -104,15 +104,15 @@ def test_a_log_that_lost_its_states_misses_only_those_that_it_had(tmp_path: Path
     with machine_on_log(tmp_path / "log", segment_entries=4) as node:
         for number in range(90):
             node.one(create(f"topic-{number}"))
-        began_with = [base for base in node.log.bases if node.log.has_state(base)]
+        began_with = [base for base in node.log.bases if node.log.has_snapshot(base)]
         node.log.drop_before(began_with[2])
         assert node.log.bases[-1] not in began_with, "the newest segment has none"
     for name in states_of(tmp_path / "log"):
         (tmp_path / "log" / "log" / name).unlink()
     log = Log.open(tmp_path / "log", IDENTITY)
-    with pytest.raises(StateLost):
-        log.load_state()
-    assert {file.base for file in log.fenced} == {began_with[2], began_with[-1]}
+    with pytest.raises(SnapshotLost):
+        log.load_snapshot()
+    assert {file.base for file in log.quarantined} == {began_with[2], began_with[-1]}
     log.close()
 
 
@@ -126,4 +126,4 @@ def test_a_state_follows_the_deletion_of_a_topic(tmp_path: Path) -> None:
             deleted_at = node.log.last_index
             while node.log.bases[-1] <= deleted_at:
                 node.one(create(f"later-{node.log.last_index}"))
-            assert node.log.has_state(node.log.bases[-1])
+            assert node.log.has_snapshot(node.log.bases[-1])

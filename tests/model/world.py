@@ -11,7 +11,7 @@ from unittest.mock import patch
 from quorumlog.node.cleaner import compaction_steps, condensing, planner
 from quorumlog.proto.deadline import Deadline
 from quorumlog.raft import consensus, engine
-from quorumlog.storage.archive.condense import condense_all
+from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.segment_directory import SegmentDirectory
 
@@ -87,7 +87,7 @@ class World(asyncio.BaseEventLoop):
         segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
         self._condensing += 1
         try:
-            for step in condense_all(
+            for step in rewrite_all(
                 orders, OpenFiles(segments, archive.directory), "model", self._file_bytes
             ):
                 if isinstance(step, int):

@@ -181,9 +181,9 @@ async def test_a_long_log_is_looked_at_in_parts(
     monkeypatch.setattr(survey, "USAGE_SEGMENTS", 3)
     node = await filled(start_node, monkeypatch, 40)
     log, opened = node.engine.log, []
-    await until(lambda: all(map(log.has_view, log.bases[:-1])))
-    open_view = log.open_view
-    monkeypatch.setattr(log, "open_view", lambda base: opened.append(base) or open_view(base))
+    await until(lambda: all(map(log.has_offset_index, log.bases[:-1])))
+    open_offset_index = log.open_offset_index
+    monkeypatch.setattr(log, "open_offset_index", lambda base: opened.append(base) or open_offset_index(base))
     surveyor = survey.Survey(node.node._parts.raft_group)
     for looks in range(1, 5):
         facts = await surveyor.look(RetentionLimits(replay_bytes=0))
@@ -194,7 +194,7 @@ async def test_a_long_log_is_looked_at_in_parts(
 
 async def test_trimmed_records_are_dead_bytes(start_node: StartNode, monkeypatch: pytest.MonkeyPatch) -> None:
     node = await filled(start_node, monkeypatch)
-    await until(lambda: all(map(node.engine.log.has_view, node.engine.log.bases[:-1])))
+    await until(lambda: all(map(node.engine.log.has_offset_index, node.engine.log.bases[:-1])))
     async with AsyncClient(node.address) as client:
         whole, _ = await client.measure_topic("orders")
         assert whole.dead_bytes == 0

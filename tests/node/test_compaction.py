@@ -15,8 +15,8 @@ from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner, condensing, planner
 from quorumlog.node.cleaner.condensing import condense
 from quorumlog.node.machine.machine import LogMachine
-from quorumlog.storage.archive.order import CondenseOrder, CondensingFailed
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.archive.order import RewriteFailed, RewriteRequest
+from quorumlog.storage.errors import Corrupt
 from tests.node.conftest import StartNode
 from tests.support.local_node import LocalNode
 
@@ -115,7 +115,7 @@ async def test_what_the_cleaner_does_is_counted(
     works = condensing.condense
 
     async def fail(_log, orders, _rate):
-        return [CondensingFailed("no room")] * len(orders)
+        return [RewriteFailed("no room")] * len(orders)
 
     monkeypatch.setattr(condensing, "condense", fail)
     await client.create_topic("users", 2, cleanup="compact")
@@ -131,8 +131,8 @@ async def test_what_the_cleaner_does_is_counted(
 
 
 async def test_the_process_names_a_damaged_source(node: LocalNode) -> None:
-    (damage,) = await condense(node.engine.log, [CondenseOrder(1, 0, (7,), (), 2, ((0, 1),))], 1 << 30)
-    assert isinstance(damage, Damaged)
+    (damage,) = await condense(node.engine.log, [RewriteRequest(1, 0, (7,), (), 2, ((0, 1),))], 1 << 30)
+    assert isinstance(damage, Corrupt)
     assert (damage.file, damage.reason) == (f"{7:020}.data", "the file is missing")
 
 
@@ -316,7 +316,7 @@ async def test_a_condensing_that_ends_early_leaves_nothing(
     await client.create_topic("users", 2)
     await send(client, 60, keys=5, seed=1)
     log = node.engine.log
-    order = CondenseOrder(2, 0, (), log.bases[:-1], log.bases[-1], ((0, 99), (0, 99)))
+    order = RewriteRequest(2, 0, (), log.bases[:-1], log.bases[-1], ((0, 99), (0, 99)))
     condensing = asyncio.create_task(condense(log, [order], bytes_per_s=1))
     directory = log.archive.directory.path
     await until(lambda: directory.exists() and bool([*directory.glob("*.tmp")]))
@@ -332,8 +332,8 @@ async def test_condensing_leaves_room_for_new_records(node: LocalNode, client: A
     await client.create_topic("users", 2)
     await send(client, 60, keys=5, seed=1)
     log = node.engine.log
-    await until(lambda: log.has_view(log.bases[-2]))
-    order = CondenseOrder(
+    await until(lambda: log.has_offset_index(log.bases[-2]))
+    order = RewriteRequest(
         2, 0, (), log.bases[:-1], log.bases[-1], ((0, 99), (0, 99)), keep_free_bytes=1 << 60
     )
     (outcome,) = await condense(log, [order], 1 << 30)

@@ -27,9 +27,9 @@ from quorumlog.node.config.data_directory import (
     why_copies_go_unnoticed,
 )
 from quorumlog.raft.maintenance import confirmation_file as recorder
-from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.log import Log
+from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.stamp import NO_STAMP, Stamp, stamp_of
 from tests.storage.model import OPTIONS, fill
 from tests.support.simulated_disk import PowerCut, SimulatedDisk

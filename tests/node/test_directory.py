@@ -18,7 +18,7 @@ from quorumlog.node.config.data_directory import (
     open_directory,
 )
 from quorumlog.raft.base.errors import DamagedHardState
-from quorumlog.storage.errors import Damaged, NoSpace
+from quorumlog.storage.errors import Corrupt, NoSpace
 from quorumlog.storage.log import Log, LogIdentity
 from tests.storage.model import OPTIONS, fill
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
@@ -95,7 +95,7 @@ def used(disk: SimulatedDisk) -> SimulatedDisk:
     return disk.copy()
 
 
-LOST = (DirectoryDamaged, Damaged, DamagedHardState)
+LOST = (DirectoryDamaged, Corrupt, DamagedHardState)
 
 
 @pytest.mark.parametrize("name", ["node-id", "group-0/manifest", "group-0/term"])
@@ -115,7 +115,7 @@ def test_a_directory_that_lost_its_group_is_no_new_one(tmp_path: Path) -> None:
     start(None, tmp_path).close()
     shutil.rmtree(tmp_path / "group-0")
     for _ in range(2):  # what the first refusal leaves there makes no difference
-        with pytest.raises(Damaged, match="the directory is not new"):
+        with pytest.raises(Corrupt, match="the directory is not new"):
             start(None, tmp_path)
 
 
@@ -125,7 +125,7 @@ def test_a_directory_that_lost_its_log_is_no_new_one() -> None:
     for path in list(disk.names):
         if path.parent.name == "log" or path.name == "manifest":
             del disk.names[path]
-    with pytest.raises(Damaged, match="manifest"):
+    with pytest.raises(Corrupt, match="manifest"):
         start(disk)
 
 
@@ -139,8 +139,8 @@ def test_no_file_can_be_lost_without_notice() -> None:
         del disk.names[path]
         try:
             log = start(disk)
-            outcomes[path.name] = "damaged" if log.recovery.fenced else "whole"
-            assert log.recovery.fenced or (log.first_index, log.last_index) == (1, last)
+            outcomes[path.name] = "damaged" if log.recovery.quarantined else "whole"
+            assert log.recovery.quarantined or (log.first_index, log.last_index) == (1, last)
         except LOST:
             outcomes[path.name] = "refused"
     assert set(outcomes.values()) == {"damaged", "whole", "refused"}
@@ -231,7 +231,7 @@ def test_one_of_format_1_is_taken_over() -> None:
         start(again)
     for path in [path for path in without_log.names if path.parent.name == "log" or path.name == "manifest"]:
         del without_log.names[path]
-    with pytest.raises(Damaged, match="the directory is not new"):
+    with pytest.raises(Corrupt, match="the directory is not new"):
         start(without_log)
 
 

@@ -26,7 +26,7 @@ from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import decode_batch, encode_values
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.storage.keyring import NO_KEYS, BadKeys, Keyring
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 from tests.node.conftest import StartNode
 from tests.node.test_compaction import until
 from tests.support.keys import NEW, OLD, files_with, id_of, write_keys
@@ -197,7 +197,7 @@ async def test_a_node_without_the_key_neither_serves_nor_stores(node: LocalNode,
         with pytest.raises(grpc.aio.AioRpcError, match=f"key {id_of(OLD)} is missing"):
             await request
     assert SECRET not in (await fetch(node, as_stored=True)).body
-    assert not node.engine.log.fenced
+    assert not node.engine.log.quarantined
 
 
 async def test_a_batch_that_a_change_of_key_overtakes_is_refused(node: LocalNode) -> None:

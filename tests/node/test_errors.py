@@ -16,7 +16,7 @@ from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.proto import batch
 from quorumlog.proto.reason import Reason, Status
 from quorumlog.raft.base import errors as raft_errors
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 
 
 def test_every_reason_has_a_code_and_is_documented() -> None:
@@ -44,7 +44,7 @@ def test_every_error_of_replication_that_a_caller_may_meet_is_in_the_table() -> 
         (batch.BadChecksum("x"), Reason.BAD_CHECKSUM),
         (batch.BatchTooLarge("x"), Reason.BATCH_TOO_LARGE),
         (batch.BadBatch("x"), Reason.BAD_BATCH),
-        (Damaged("a.log", 1, 2, "x"), Reason.DATA_DAMAGED),
+        (Corrupt("a.log", 1, 2, "x"), Reason.DATA_DAMAGED),
         (raft_errors.NotLeader(None, None, 3), Reason.NO_LEADER),
         (raft_errors.NotLeader("n2", None, 3), Reason.NOT_LEADER),
         (Refusal(Reason.BUSY, "x"), Reason.BUSY),
@@ -74,14 +74,14 @@ def test_a_status_carries_the_details_and_a_bounded_message() -> None:
 
 
 def test_damage_names_file_segment_position_and_entry() -> None:
-    refused = refused_for(Damaged("00000000000000000013.log", 4096, 14, "payload crc"))
+    refused = refused_for(Corrupt("00000000000000000013.log", 4096, 14, "payload crc"))
     assert dict(refused.metadata) == {
         "file": "00000000000000000013.log",
         "segment": "13",
         "position": "4096",
         "entry": "14",
     }
-    assert dict(refused_for(Damaged("manifest", 0, None, "x")).metadata) == {
+    assert dict(refused_for(Corrupt("manifest", 0, None, "x")).metadata) == {
         "file": "manifest",
         "position": "0",
     }

@@ -29,7 +29,7 @@ from quorumlog.proto.batch import ENCODING_COLUMNS, ENCODING_MERGED
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.format import ROW_ENCRYPTED
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 from tests.backup.test_backup import back_up, content, silent
 from tests.kafka.test_fetch import LARGEST, consumed
 from tests.kafka.test_fetch import found as found_at
@@ -185,9 +185,9 @@ async def test_trimming_redaction_and_queues_work_inside_a_merged_batch(client: 
 def rows_of(backup: Backup, directory: Path) -> list[BatchRow]:
     (topic,), rows = backup.topics, []
     for file in topic.files:
-        view = BatchFile.of_archive(OsFiles(), directory / file.name).view
+        offset_index = BatchFile.of_archive(OsFiles(), directory / file.name).offset_index
         for number, first in enumerate(file.starts):
-            rows += view.rows(topic.topic_id, number, first, 1 << 20, 512)
+            rows += offset_index.rows(topic.topic_id, number, first, 1 << 20, 512)
     return rows
 
 

@@ -164,7 +164,7 @@ async def test_readers_under_way_while_segments_go(start_node: StartNode) -> Non
     assert engine.log.first_index > 90
     ends = await asyncio.gather(*readers)
     assert ends[-1] == 120
-    assert not engine.log.damage
+    assert not engine.log.corruptions
 
 
 async def _read_all(node: LocalNode, offset: int) -> int:
@@ -196,9 +196,9 @@ async def test_a_reader_at_the_tail_of_a_log_that_starts_over_goes_elsewhere(sta
     streamed = asyncio.ensure_future(streaming.read())
     await node.fetch("orders", 0)
     base = leader.engine.log.bases[-2]
-    state = leader.engine.log.open_state(base)
+    state = leader.engine.log.open_snapshot(base)
     follower.log.install(leader.engine.log.header_of(base), state.read(0, state.size))
-    follower.machine.restore(*follower.log.load_state())
+    follower.machine.restore(*follower.log.load_snapshot())
     follower.applied_index = base - 1
     for listener in follower.on_applied:
         listener()

@@ -9,8 +9,8 @@ import pytest
 
 from quorumlog.node.service import per_node
 from quorumlog.proto import service_pb2
-from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
+from quorumlog.storage.quarantine import SealedFile
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for
 
 
@@ -82,7 +82,7 @@ async def test_what_is_damaged_is_said_and_fenced(node: LocalNode, suffix: str) 
     file.write_bytes(data)
     found = {each.base: each for each in await sums_of(node)}
     assert file.name in found[base].error
-    assert [each.name for each in node.engine.log.fenced] == [file.name]
+    assert [each.name for each in node.engine.log.quarantined] == [file.name]
     assert not any(each.error for other, each in found.items() if other != base)
 
 

@@ -15,7 +15,7 @@ from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.verify import main
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
-from quorumlog.storage.state import encode_state
+from quorumlog.storage.snapshot import encode_snapshot
 from tests.support.commands import MachineOnLog, append, create
 
 OPTIONS = LogOptions(segment_bytes=1 << 20, segment_entries=5, reserve_bytes=0)
@@ -35,7 +35,7 @@ def make(tmp_path: Path, others: int = 0) -> Path:
     made = MachineOnLog.__new__(MachineOnLog)
     made.log = Log.open(found.group, identity, options=OPTIONS)
     state = found.open_hard_state(made.log)
-    made.machine = LogMachine(made.log.views)
+    made.machine = LogMachine(made.log.offset_indexes)
     made.frames = []
     made.machine.restore(1, None)
     made.one(create("t", 2))
@@ -128,7 +128,7 @@ def test_a_damaged_manifest_or_term_is_named(
 def test_a_state_that_is_whole_but_not_what_the_log_gives_is_found_by_the_replay(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    log_file(directory, 11, "state").write_bytes(encode_state(11, b""))
+    log_file(directory, 11, "state").write_bytes(encode_snapshot(11, b""))
     code, report = verify(directory, capsys)
     assert code == 1
     assert "replay" in report["findings"][0]["reason"]  # type: ignore[index]

@@ -198,7 +198,7 @@ class TestWrites:
             assert node.machine.sealed_bases == []
         node.disk.faults.clear()
         cluster.run_until(lambda: node.machine.sealed_bases == list(bases[:-1]))
-        assert up(node).log.has_state(bases[-1])
+        assert up(node).log.has_snapshot(bases[-1])
 
 
 class TestHardState:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.raft import log as recent_frames
-from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.format import INDEX_HEADER_BYTES, INDEX_SLOT
+from quorumlog.storage.quarantine import SealedFile
 from tests.raft.test_repair import (
     assert_equal_files,
     follower,
@@ -52,7 +52,7 @@ def test_a_follower_resumes_at_an_entry_whose_slot_is_corrupt(victim, segment, f
     cluster.heal()
     cluster.run_until(cluster.converged, 5.0)
     assert cluster.leader is leader
-    assert not up(node).log.damage  # no intact log file was blamed
+    assert not up(node).log.corruptions  # no intact log file was blamed
 
     append(cluster, leader, 3, 20_000)
     cluster.run_until(cluster.converged)

@@ -9,9 +9,9 @@ from quorumlog.proto.peer_pb2 import SEGMENT_STATE, FetchSegment
 from quorumlog.raft.maintenance import script_runner, segment_server
 from quorumlog.raft.maintenance.backfill import RETRY_S
 from quorumlog.raft.proposals import Outcome
+from quorumlog.storage.backfill import Backfill
 from quorumlog.storage.check import FileCheck
 from quorumlog.storage.copy import Copy
-from quorumlog.storage.front import Front
 from tests.raft.test_membership import join
 from tests.raft.test_snapshots import up, write
 from tests.simulation.script import Cluster, Node
@@ -50,9 +50,11 @@ def check_files(cluster: Cluster) -> None:
     for node in nodes:
         log = up(node).log
         assert log.bases == bases
-        assert all(log.has_view(base) for base in bases[:-1])
-        assert [log.has_state(base) for base in bases] == [up(nodes[0]).log.has_state(base) for base in bases]
-        assert not log.fenced
+        assert all(log.has_offset_index(base) for base in bases[:-1])
+        assert [log.has_snapshot(base) for base in bases] == [
+            up(nodes[0]).log.has_snapshot(base) for base in bases
+        ]
+        assert not log.quarantined
         names = {path.name[:20] for path in node.disk.names if path.suffix == ".log"}
         assert {int(name) for name in names if name.isdigit()} == set(log.bases), "nothing else is left"
 
@@ -62,7 +64,7 @@ def test_it_begins_near_the_end_and_ends_with_everything() -> None:
     joining, _ = begin_joining(cluster)
     cluster.run_until(lambda: up(joining).log.first_index > 1)
     began = up(joining).log.first_index
-    assert began == up(cluster.await_leader()).log.newest_state
+    assert began == up(cluster.await_leader()).log.newest_snapshot
     cluster.run_until(lambda: is_voter(cluster), 60.0)
     assert up(joining).log.first_index == 1
     assert not up(joining).context.lacks_files
@@ -125,17 +127,17 @@ def test_whatever_dies_meanwhile_it_gets_there(seed: int) -> None:
 def test_files_that_have_not_joined_are_gone_after_a_restart() -> None:
     cluster = filled()
     joining, _ = begin_joining(cluster)
-    cluster.run_until(lambda: up(joining).maintenance.backfiller._front is not None)
-    front = up(joining).maintenance.backfiller._front
-    assert front is not None
-    cluster.run_until(lambda: bool(front.headers), step_s=0.0002)
-    assert up(joining).log.first_index == front.joins, "the files have joined already"
+    cluster.run_until(lambda: up(joining).maintenance.backfiller._backfill is not None)
+    backfill = up(joining).maintenance.backfiller._backfill
+    assert backfill is not None
+    cluster.run_until(lambda: bool(backfill.headers), step_s=0.0002)
+    assert up(joining).log.first_index == backfill.joins, "the files have joined already"
     joining.kill()
     joining.start()
     log = up(joining).log
-    assert log.first_index == front.joins
+    assert log.first_index == backfill.joins
     names = {int(name.name[:20]) for name in joining.disk.names if name.name[:20].isdigit()}
-    assert min(names) == front.joins
+    assert min(names) == backfill.joins
     cluster.run_until(lambda: is_voter(cluster), 60.0)
     check_files(cluster)
 
@@ -143,20 +145,20 @@ def test_files_that_have_not_joined_are_gone_after_a_restart() -> None:
 def test_files_that_retention_has_passed_are_removed(monkeypatch: pytest.MonkeyPatch) -> None:
     """They are no part of the log, so nothing else would: redacted records may be in them."""
     cluster = filled()
-    monkeypatch.setattr(Front, "is_whole", False)
+    monkeypatch.setattr(Backfill, "is_whole", False)
     joining, _ = begin_joining(cluster)
-    cluster.run_until(lambda: up(joining).maintenance.backfiller._front is not None)
-    front = up(joining).maintenance.backfiller._front
-    assert front is not None
-    cluster.run_until(lambda: bool(front.headers), step_s=0.0002)
-    assert up(joining).log.first_index == front.joins, "the files have joined already"
+    cluster.run_until(lambda: up(joining).maintenance.backfiller._backfill is not None)
+    backfill = up(joining).maintenance.backfiller._backfill
+    assert backfill is not None
+    cluster.run_until(lambda: bool(backfill.headers), step_s=0.0002)
+    assert up(joining).log.first_index == backfill.joins, "the files have joined already"
     # The others have dropped the segments that are still to come.
     monkeypatch.setattr(segment_server.SegmentServer, "on_request", lambda *_: None)
-    up(joining).context.machine.log_start = front.joins  # type: ignore[misc]
+    up(joining).context.machine.log_start = backfill.joins  # type: ignore[misc]
     cluster.run(60.0)
     names = {path.name[:20] for path in joining.disk.names if path.suffix == ".log"}
     assert {int(name) for name in names if name.isdigit()} == set(up(joining).log.bases)
-    assert up(joining).maintenance.backfiller._front is None
+    assert up(joining).maintenance.backfiller._backfill is None
 
 
 def test_a_state_that_did_not_come_is_fetched_later(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -191,7 +193,7 @@ def test_a_damaged_copy_is_not_taken() -> None:
     joining, _ = begin_joining(cluster)
     cluster.run_until(lambda: is_voter(cluster), 90.0)
     assert up(joining).log.first_index == 1
-    cluster.run_until(lambda: not up(bad).log.fenced, 60.0)
+    cluster.run_until(lambda: not up(bad).log.quarantined, 60.0)
     check_files(cluster)
 
 
@@ -234,14 +236,14 @@ def test_a_segment_is_checked_while_it_arrives(
         flips.clear()
         return bytes([piece[0][0] ^ 1]) + piece[0][1:], piece[1]
 
-    def begin_check(front: Front, copy: Copy) -> FileCheck:
-        check = real_begin_check(front, copy)
+    def begin_check(backfill: Backfill, copy: Copy) -> FileCheck:
+        check = real_begin_check(backfill, copy)
         if copy.file.suffix == "log":
             verified.append(check.verified)
         return check
 
-    real_begin_check, verified = Front.begin_check, list[int]()
-    monkeypatch.setattr(Front, "begin_check", begin_check)
+    real_begin_check, verified = Backfill.begin_check, list[int]()
+    monkeypatch.setattr(Backfill, "begin_check", begin_check)
     monkeypatch.setattr(segment_server.ServedFile, "read", flipping)
     cluster = filled()
     joining, _ = begin_joining(cluster)

@@ -12,9 +12,9 @@ from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.maintenance.segment_server import ServedFile
 from quorumlog.raft.replica import Replica
-from quorumlog.storage.errors import StateLost
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import SnapshotLost
 from quorumlog.storage.log import LogOptions
+from quorumlog.storage.quarantine import SealedFile
 from tests.simulation.node import GROUP
 from tests.simulation.script import Cluster, Node
 from tests.support.simulated_disk import PowerCut
@@ -73,7 +73,7 @@ def others(cluster: Cluster, node: Node) -> list[Node]:
 
 
 def takes_part(node: Node) -> bool:
-    return node.replica is not None and not node.replica.lacks_state and not node.replica.log.fenced
+    return node.replica is not None and not node.replica.lacks_state and not node.replica.log.quarantined
 
 
 class TestLostStates:
@@ -85,7 +85,7 @@ class TestLostStates:
         assert node.start()
         assert up(node).lacks_state
         newest = up(node).log.bases[-1]
-        assert set(up(node).log.fenced) == {SealedFile(first, "state"), SealedFile(newest, "state")}
+        assert set(up(node).log.quarantined) == {SealedFile(first, "state"), SealedFile(newest, "state")}
         assert (up(node).log.first_index, up(node).log.last_index) == (first, last)
         assert "its snapshots are lost" in str(up(node).handshake.why_not_voting())
         cluster.run_until(lambda: bool(up(node).alarms.raised))
@@ -280,5 +280,5 @@ class TestLostStates:
         cluster = shortened(1)
         (node,) = cluster.nodes.values()
         lose(node)
-        with pytest.raises(StateLost, match="restore that one file"):
+        with pytest.raises(SnapshotLost, match="restore that one file"):
             node.start()

@@ -30,7 +30,7 @@ async def consensus(tmp_path: Path) -> AsyncIterator[Consensus]:
     log = Log.open(tmp_path / "group-0", IDENTITY)
     hard_state = HardState(OsFiles(), tmp_path / "group-0" / "term", DIRECTORY_ID, is_new=True)
     config = RaftConfig("n1", {"n1": "n1:1"}, IDENTITY.cluster_id, DIRECTORY_ID, "", {"client": "n1:2"})
-    consensus = Consensus(config, log, LogMachine(log.views), hard_state)
+    consensus = Consensus(config, log, LogMachine(log.offset_indexes), hard_state)
     yield consensus
     await consensus.stop()
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from quorumlog.raft.progress import WINDOW_BYTES_MAX, Progress, SnapshotProgress, State
 from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.state import StateFile
+from quorumlog.storage.snapshot import SnapshotFile
 
 
 def test_it_begins_with_one_probe_at_the_end_of_the_log() -> None:
@@ -49,7 +49,7 @@ def test_a_peer_that_matches_while_a_state_is_on_its_way_goes_on_behind_its_matc
     progress = Progress(300)
     progress.next = 150
     progress.probed()
-    progress.become_snapshot(SnapshotProgress(SegmentHeader(199, 1, 0, 1, 2), cast(StateFile, None)))
+    progress.become_snapshot(SnapshotProgress(SegmentHeader(199, 1, 0, 1, 2), cast(SnapshotFile, None)))
     progress.matched(233)  # the reply to the probe
     progress.installed()
     assert (progress.state, progress.next) == (State.PROBE, 234)

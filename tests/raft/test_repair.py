@@ -19,9 +19,9 @@ from quorumlog.raft.maintenance.repairer import RETRY_S
 from quorumlog.raft.maintenance.script_runner import REPLY_S
 from quorumlog.raft.maintenance.segment_server import CHUNK_BYTES
 from quorumlog.raft.replica import Replica
-from quorumlog.storage.errors import Damaged
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.log import LogOptions
+from quorumlog.storage.quarantine import SealedFile
 from tests.simulation.node import GROUP
 from tests.simulation.script import Cluster, Node
 from tests.support.simulated_disk import PowerCut
@@ -79,7 +79,7 @@ def notice(node: Node) -> None:
 
 
 def is_whole(node: Node) -> bool:
-    return node.replica is not None and not node.replica.log.fenced
+    return node.replica is not None and not node.replica.log.quarantined
 
 
 def assert_equal_files(cluster: Cluster, bases: tuple[int, ...]) -> None:
@@ -122,7 +122,7 @@ class TestRepair:
         before = content(node, file)
         spoil(node, file)
         notice(node)
-        assert list(up(node).log.fenced) == [file]
+        assert list(up(node).log.quarantined) == [file]
         cluster.run_until(lambda: up(node).alarms.raised == {f"DAMAGE {file.name}"})
         outcomes = [cluster.propose(cluster.await_leader()) for _ in range(5)]
         cluster.run_until(lambda: is_whole(node))
@@ -153,7 +153,7 @@ class TestRepair:
         node = follower(cluster)
         file = SealedFile(up(node).log.bases[1], "log")
         spoil(node, file)
-        with pytest.raises(Damaged):
+        with pytest.raises(Corrupt):
             up(node).log.read(up(node).log.bases[2] - 1)
         cluster.run_until(lambda: is_whole(node))
         for index in range(file.base, up(node).log.bases[2]):
@@ -166,7 +166,7 @@ class TestRepair:
             file = SealedFile(up(node).log.bases[1], suffix)
             node.disk.unlink(path(file))
             notice(node)
-            assert list(up(node).log.fenced) == [file]
+            assert list(up(node).log.quarantined) == [file]
             cluster.run_until(lambda: is_whole(node))
         assert_equal_files(cluster, up(node).log.bases)
 
@@ -174,7 +174,7 @@ class TestRepair:
         cluster = grown()
         node = follower(cluster)
         file = SealedFile(up(node).log.bases[1], "log")
-        up(node).log.report(Damaged(file.name, 5000, None, "misread"))
+        up(node).log.report(Corrupt(file.name, 5000, None, "misread"))
         cluster.isolate(node.name)
         cluster.run_until(lambda: is_whole(node))
 
@@ -198,7 +198,7 @@ class TestRepair:
         spoil(node, SealedFile(bases[1], "log"))
         spoil(node, SealedFile(bases[-1], "state"))
         node.start()
-        assert list(up(node).log.fenced) == [SealedFile(bases[-1], "state")]
+        assert list(up(node).log.quarantined) == [SealedFile(bases[-1], "state")]
         notice(node)
         cluster.run_until(lambda: is_whole(node))
         cluster.run_until(cluster.converged)
@@ -255,7 +255,7 @@ class TestPeers:
         spoil(others[0], file, position=4200)
         notice(node)
         cluster.run_until(lambda: is_whole(node))
-        assert [damage.file for damage in up(others[0]).log.damage] == [file.name]
+        assert [damage.file for damage in up(others[0]).log.corruptions] == [file.name]
         cluster.run_until(lambda: is_whole(others[0]))
         assert_equal_files(cluster, up(node).log.bases)
 
@@ -317,8 +317,8 @@ class TestPeers:
         notice(node)
         cluster.run(3 * RETRY_S)
         for each in (node, *others):
-            assert list(up(each).log.fenced) == [file], "no node has a good copy, so none can repair it"
-            with pytest.raises(Damaged):
+            assert list(up(each).log.quarantined) == [file], "no node has a good copy, so none can repair it"
+            with pytest.raises(Corrupt):
                 up(each).log.read(file.base)
         outcome = cluster.propose(cluster.await_leader())
         cluster.run_until(lambda: bool(outcome))
@@ -349,7 +349,7 @@ class TestPeers:
             cluster.run_until(lambda: replica.maintenance.repairer._runner._request is not None, 2 * RETRY_S)
             request = replica.maintenance.repairer._runner._request
             assert request is not None
-        assert list(replica.log.fenced) == [file]
+        assert list(replica.log.quarantined) == [file]
 
     def test_requests_for_unsealed_files_are_refused(self) -> None:
         cluster = grown()
@@ -415,7 +415,7 @@ class TestCrashes:
         notice(node)
         node.disk.capacity = node.disk.used() + 100
         cluster.run(RETRY_S)
-        assert list(up(node).log.fenced) == [file]
+        assert list(up(node).log.quarantined) == [file]
         assert "DISK_FULL" in up(node).alarms.raised
         node.disk.capacity = 1 << 40
         cluster.run_until(lambda: is_whole(node), 60)
@@ -463,7 +463,7 @@ class TestApplying:
         node.start()
         cluster.run(3.0)
         assert up(node).raft_log.applied_index < bases[-1] - 1
-        assert up(node).log.fenced
+        assert up(node).log.quarantined
         outcome = cluster.propose(cluster.await_leader())
         cluster.run_until(lambda: bool(outcome))
         cluster.run_until(
@@ -483,7 +483,7 @@ class TestApplying:
         for base in bases[-2:]:
             node.disk.unlink(path(SealedFile(base, "state")))
         spoil(node, SealedFile(bases[-2], "log"), position=4096 + 8)
-        with pytest.raises(Damaged):
+        with pytest.raises(Corrupt):
             node.start()
 
     def test_it_does_not_stand_while_it_waits(self) -> None:
@@ -529,12 +529,12 @@ class TestApplying:
         replica = up(leader)
         file = SealedFile(replica.log.bases[-1], "log")
         spoil(leader, file, position=4096 + 60)
-        with pytest.raises(Damaged) as caught:
+        with pytest.raises(Corrupt) as caught:
             replica.log.read(file.base)
         replica.alarms.damage(caught.value)
         cluster.run(0.1)
         assert replica.alarms.raised == {f"DAMAGE {file.name}"}
-        assert not replica.log.fenced
+        assert not replica.log.quarantined
         while replica.log.bases[-1] == file.base:
             cluster.propose(leader, 3000)
             cluster.run(0.02)

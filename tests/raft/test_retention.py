@@ -14,7 +14,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.maintenance.retention import PATIENCE_S, RetentionClock
 from quorumlog.raft.replica import Replica
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from tests.simulation.script import Cluster, Faults, Node
 
 HOUR_S = 3600.0
@@ -288,7 +288,7 @@ def test_a_state_that_no_node_has_does_not_stop_retention() -> None:
     node.start()
     write(cluster, 60)
     cluster.run_until(lambda: up(node).log.first_index > int(lost.stem))
-    assert not up(node).log.fenced
+    assert not up(node).log.quarantined
 
 
 def test_a_full_disk_puts_a_drop_off() -> None:
@@ -341,8 +341,8 @@ def test_damage_of_a_view_stops_retention_and_nothing_else() -> None:
     cluster.run(10.0)
     assert up(node).alarms.raised == {f"DAMAGE {path.name}"}
     assert up(node).log.first_index == 1
-    with pytest.raises(Damaged):
-        up(node).log.open_view(1)
+    with pytest.raises(Corrupt):
+        up(node).log.open_offset_index(1)
     write(cluster, 1)
 
 

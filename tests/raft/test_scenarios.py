@@ -15,7 +15,7 @@ from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.progress import State
 from quorumlog.raft.replica import Replica
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from tests.simulation.script import Cluster, Faults, Node
 
 
@@ -372,7 +372,7 @@ class TestDurability:
         leader.kill()
         (path,) = (path for path in leader.disk.names if path.name.endswith(".log"))
         leader.disk.flip(path, len(leader.disk.names[path].cached.rstrip(b"\0")) - 50, 0)
-        with pytest.raises(Damaged):
+        with pytest.raises(Corrupt):
             leader.start()
 
     def test_under_a_weaker_policy_the_ack_says_so(self, cluster: Cluster) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from quorumlog.raft.maintenance import scrubber
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.scrub import Scrub
 from tests.raft.test_repair import grown, spoil, up
 from tests.simulation.node import GROUP
@@ -67,4 +67,4 @@ def test_the_archive_does_not_wait_for_the_segments():
     log = up(scrubbing(0, 1.0)[1]).log
     log.archive.found(77)
     Scrub(log).step(1)
-    assert list(log.fenced) == [SealedFile(77, "data")]
+    assert list(log.quarantined) == [SealedFile(77, "data")]

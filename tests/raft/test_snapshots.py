@@ -39,7 +39,7 @@ def write(cluster: Cluster, count: int, size: int = 5000) -> None:
 def drop(node: Node, segments: int = 1) -> int:
     """Drop all sealed segments but the last few; return the new start."""
     log = up(node).log
-    base = [base for base in log.bases if log.has_state(base)][-segments]
+    base = [base for base in log.bases if log.has_snapshot(base)][-segments]
     log.drop_before(base)
     return base
 
@@ -384,7 +384,7 @@ def test_a_state_of_entries_that_are_held_but_not_known_as_committed_replaces_no
     follower.start()
     cluster.run_until(lambda: cluster.connection(leader.name, follower.name) is not None)
     log = up(leader).log
-    header, state = log.header_of(log.bases[-1]), log.open_state(log.bases[-1])
+    header, state = log.header_of(log.bases[-1]), log.open_snapshot(log.bases[-1])
     replica = up(follower)
     last = replica.raft_log.last_index
     assert replica.raft_log.commit_index < header.base - 1 <= last

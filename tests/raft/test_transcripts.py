@@ -9,7 +9,7 @@ import pytest
 
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from tests.raft.story import SMALL, Story
 from tests.simulation.node import GROUP
 from tests.support.simulated_disk import SimulatedDisk
@@ -258,9 +258,9 @@ def test_damaged_segment_fetched() -> None:
     node = story.nodes["n2"]
     node.disk.flip(GROUP / "log" / f"{1:020}.log", 4096 + 400, 3)
     log = node.consensus.log
-    with pytest.raises(Damaged):
+    with pytest.raises(Corrupt):
         [log.read(index) for index in range(1, 6)]
-    story.run_until(lambda: not log.fenced)
+    story.run_until(lambda: not log.quarantined)
     story.say("all entries can be read")
     assert [log.read(index).index for index in range(1, 6)] == [1, 2, 3, 4, 5]
     story.check_as(test_damaged_segment_fetched)

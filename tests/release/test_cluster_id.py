@@ -8,7 +8,7 @@ from quorumlog.client import Client
 from quorumlog.node import verify
 from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.proto.service_pb2 import StatusRequest
-from quorumlog.storage.state import decode_state
+from quorumlog.storage.snapshot import decode_snapshot
 from tests.cluster.test_upgrade import lead, switch, upgrade
 from tests.conftest import StartCluster
 from tests.previous import records
@@ -67,6 +67,7 @@ def test_all_members_get_the_same_id(source: str, start_cluster: StartCluster) -
     for node in cluster:
         assert verify.main([str(node.data)]) == 0
         snapshots = (
-            decode_state(path.read_bytes(), int(path.stem), path.name) for path in node.data.rglob("*.state")
+            decode_snapshot(path.read_bytes(), int(path.stem), path.name)
+            for path in node.data.rglob("*.state")
         )
         assert {StateSnapshot.FromString(each).birth_id for each in snapshots} - {b""} == {assigned}

@@ -11,7 +11,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import command_fragment
 from quorumlog.raft.base.errors import NotProposed
 from quorumlog.raft.base.proposal import Proposal
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 
 
 def start_at(base):
@@ -46,13 +46,16 @@ def _facts(replica, limits):
     facts.topics = {1: TopicFacts(1, "all", [0], [1])} if machine.is_read else {}
     if planner.uses_segments(facts):
         facts.front = front = []
-        with suppress(Damaged):
+        with suppress(Corrupt):
             for base, next_base in pairwise(bases):
-                if not log.has_view(base):
+                if not log.has_offset_index(base):
                     break
-                last_ms, has_state = log.open_view(base).last_append_time_ms, log.has_state(next_base)
-                front.append(
-                    Segment(base, next_base, log.size_of(base), 0, last_ms, [Run(1, 0, 1, 1)], has_state)
+                last_ms, has_snapshot = (
+                    log.open_offset_index(base).last_append_time_ms,
+                    log.has_snapshot(next_base),
                 )
-                log.miss_state(next_base)
+                front.append(
+                    Segment(base, next_base, log.size_of(base), 0, last_ms, [Run(1, 0, 1, 1)], has_snapshot)
+                )
+                log.report_missing_snapshot(next_base)
     return facts

@@ -38,7 +38,7 @@ from quorumlog.proto.entry import parse_entry
 from quorumlog.proto.protocol import SOUGHT
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.frame import Frame
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 from tests.simulation.groups import GROUPS, PROCESSORS, GroupHistory
 from tests.simulation.queues import DEAD, QUEUE, QueueHistory
 from tests.simulation.transactions import TransactionHistory

@@ -152,9 +152,9 @@ def _repair(replica: Replica, now: float) -> Iterator[str]:
     if replica.maintenance.parts["directory"]._poll_at < now:
         yield "directory"
     alarms = replica.alarms
-    if alarms._fenced is not replica.log.fenced or (_is_full(replica) and alarms._poll_at < now):
-        fenced = sorted(file.name for file in replica.log.fenced)
-        yield f"alarms after {sorted(alarms.raised)} for {fenced}"  # a run of repairs is no single delay
+    if alarms._quarantined is not replica.log.quarantined or (_is_full(replica) and alarms._poll_at < now):
+        quarantined = sorted(file.name for file in replica.log.quarantined)
+        yield f"alarms after {sorted(alarms.raised)} for {quarantined}"  # a run of repairs is no single delay
     repairer = replica.maintenance.repairer
     request = repairer._runner._request
     if request is not None and repairer._runner._deadline < now:

@@ -38,10 +38,10 @@ from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
 from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.replica import Replica
-from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed
+from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log, LogIdentity
-from quorumlog.storage.view_set import ViewSet
+from quorumlog.storage.offset_index_set import OffsetIndexSet
 from tests.simulation.api import Channels
 from tests.simulation.network import PORT, NodeLoop, ProcessExit
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
@@ -82,8 +82,8 @@ SPARED: Final = frozenset({"states"})
 class ObservedMachine(LogMachine):
     """The real state machine; what it applies is shown to the history."""
 
-    def __init__(self, views: ViewSet, node: Node) -> None:
-        super().__init__(views)
+    def __init__(self, offset_indexes: OffsetIndexSet, node: Node) -> None:
+        super().__init__(offset_indexes)
         self._node = node
         self.parts[FeatureLevel].newest = node.newest_level
 
@@ -228,7 +228,7 @@ class Node:
 
     def make_machine(self, log: Log) -> Any:
         """The state machine of a new process."""
-        return ObservedMachine(log.views, self)
+        return ObservedMachine(log.offset_indexes, self)
 
     def draw_directory_id(self, size: int) -> bytes:
         """Return the id of a new directory. A disk that was emptied by a fault gets another one."""
@@ -257,7 +257,7 @@ class Node:
         try:
             with self.loop.running():
                 self.process = Process(self, self.loop)
-        except (Damaged, DamagedHardState, DirectoryRefused) as error:
+        except (Corrupt, DamagedHardState, DirectoryRefused) as error:
             return self._refused(EXIT_DAMAGED, error)
         except UnknownEntry as error:
             return self._refused(EXIT_TOO_OLD, error)

@@ -33,8 +33,8 @@ from quorumlog.raft import engine as engine_module
 from quorumlog.raft import event_loop
 from quorumlog.raft.network import transport as transport_module
 from quorumlog.storage import keyring
-from quorumlog.storage.archive.condense import condense_all
-from quorumlog.storage.archive.order import CondenseOrder, Outcome
+from quorumlog.storage.archive.order import Outcome, RewriteRequest
+from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.log import Log
 from quorumlog.storage.segment_directory import SegmentDirectory
@@ -152,7 +152,7 @@ class Worker:
 BATCHES_AT_ONCE: Final = 10
 
 
-async def condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) -> list[Outcome]:
+async def condense(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> list[Outcome]:
     """What a process of its own does, piece by piece in simulated time."""
     loop = get_running()
     assert isinstance(loop, NodeLoop)
@@ -161,7 +161,7 @@ async def condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) 
     segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
     file_bytes = cluster.random.choice((500, 5_000, 1 << 20))
     outcomes: list[Outcome] = []
-    steps = condense_all(orders, OpenFiles(segments, archive.directory), "process", file_bytes)
+    steps = rewrite_all(orders, OpenFiles(segments, archive.directory), "process", file_bytes)
     try:
         for number, step in enumerate(steps):
             if not isinstance(step, int):
@@ -180,7 +180,7 @@ async def condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) 
 _RealCondense = condensing.condense
 
 
-def _condense(log: Log, orders: Sequence[CondenseOrder], bytes_per_s: int) -> Awaitable[list[Outcome]]:
+def _condense(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> Awaitable[list[Outcome]]:
     is_simulated = isinstance(get_running(), NodeLoop)
     return (condense if is_simulated else _RealCondense)(log, orders, bytes_per_s)
 

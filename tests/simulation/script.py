@@ -22,8 +22,8 @@ from quorumlog.raft.proposals import Outcome
 from quorumlog.storage import format as layout
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import LogOptions
+from quorumlog.storage.offset_index import ActiveOffsetIndex
 from quorumlog.storage.sealable import Sealable
-from quorumlog.storage.view import ActiveView
 from tests.simulation import cluster as simulated
 from tests.simulation import node as simulated_node
 from tests.simulation.drops import plan_drops
@@ -59,9 +59,9 @@ class RecordingMachine:
     def begin_segment(self, base: int) -> Sealable | None:
         previous, self._segment = self._segment, base
         state = b"%d %d %s" % (self.time_ms, self.log_start, self.membership)
-        view = ActiveView(previous)
-        view.last_append_time_ms = self.time_ms
-        return Sealable(previous, view, base, lambda: state)
+        offset_index = ActiveOffsetIndex(previous)
+        offset_index.last_append_time_ms = self.time_ms
+        return Sealable(previous, offset_index, base, lambda: state)
 
     def sealed(self, base: int) -> None:
         self.sealed_bases.append(base)

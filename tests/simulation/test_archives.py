@@ -204,7 +204,7 @@ def test_a_damaged_file_goes_when_it_was_replaced() -> None:
     )
     play.follower.start()
     play.settle()
-    assert not play.follower.consensus.log.fenced
+    assert not play.follower.consensus.log.quarantined
     play.end()
 
 

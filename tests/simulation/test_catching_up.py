@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from quorumlog.storage.archive.archive import archive_file
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from tests.simulation.run import TOPIC
 from tests.simulation.test_archives import ARCHIVE, TINY, Compacted, _eager, files_of  # noqa: F401
 
@@ -74,7 +74,7 @@ def test_a_file_that_is_known_to_be_corrupt_is_not_kept():
     play = Behind()
     file = archive_file(min(play.kept))
     play.follower.disk.flip(ARCHIVE / file.name, 100, 1)
-    play.follower.consensus.log.report(Damaged(file.name, 100, None, "a reader has met it"))
+    play.follower.consensus.log.report(Corrupt(file.name, 100, None, "a reader has met it"))
     cluster = play.cluster
     cluster.network.intercept = lambda sender, receiver, message: message.HasField("fetch_segment")
     cluster.heal()

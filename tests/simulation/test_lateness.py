@@ -11,8 +11,8 @@ import pytest
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.replica import Replica
 from quorumlog.raft.schedule import Part
-from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log import LogOptions
+from quorumlog.storage.quarantine import SealedFile
 from tests.raft.test_repair import is_whole, notice, spoil, up
 from tests.simulation.history import Violation
 from tests.simulation.script import Cluster, Node

@@ -11,8 +11,8 @@ from quorumlog.storage.files import FileSystem
 from quorumlog.storage.format import FRAME_HEADER_BYTES, KIND_COMMANDS, STARTS_SEGMENT
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
+from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
 from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.view import ActiveView, BatchRow
 
 GROUP = Path("/node/group-0")
 IDENTITY = LogIdentity(b"sixteen bytes id", 0)
@@ -74,15 +74,15 @@ def same(frames: Sequence[Frame]) -> list[bytes]:
     return [frame.header + bytes(frame.payload()) for frame in frames]
 
 
-def view_of(base: int, frames: Sequence[Frame]) -> ActiveView:
+def offset_index_of(base: int, frames: Sequence[Frame]) -> ActiveOffsetIndex:
     """Return the view of a segment with one batch of one record per entry: offset = index - 1."""
-    view = ActiveView(base)
-    view.ensure(TOPIC, 0, base - 1)
+    offset_index = ActiveOffsetIndex(base)
+    offset_index.ensure(TOPIC, 0, base - 1)
     position = 4096
     for frame in frames:
-        view.add(TOPIC, 0, row_of(frame, position + FRAME_HEADER_BYTES))
+        offset_index.add(TOPIC, 0, row_of(frame, position + FRAME_HEADER_BYTES))
         position += frame.size
-    return view
+    return offset_index
 
 
 def row_of(frame: Frame, position: int) -> BatchRow:
@@ -94,7 +94,7 @@ def row_of(frame: Frame, position: int) -> BatchRow:
     )
 
 
-def state_of(base: int) -> bytes:
+def snapshot_of(base: int) -> bytes:
     """Return a state as of base - 1."""
     return b"state as of %d" % (base - 1)
 
@@ -152,14 +152,16 @@ class Model:
         bases = self.log.bases
         for base, following in pairwise(bases):
             if base >= self.sealed_up_to:
-                view = view_of(base, self.maybe[base - 1 : following - 1])
-                self.log.seal(base, view, state_of(following))
+                offset_index = offset_index_of(base, self.maybe[base - 1 : following - 1])
+                self.log.seal(base, offset_index, snapshot_of(following))
                 self.sealed_up_to = following
 
     @property
     def first_open(self) -> int:
         """The first entry that may be truncated: those in segments with a view are committed."""
-        sealed = [following for base, following in pairwise(self.log.bases) if self.log.has_view(base)]
+        sealed = [
+            following for base, following in pairwise(self.log.bases) if self.log.has_offset_index(base)
+        ]
         return max([*sealed, self.sealed_up_to, self.log.first_index])
 
     def drop(self, segments: int) -> None:
@@ -172,7 +174,7 @@ class Model:
     def install(self, base: int, ordinal: int, term: int = 9) -> None:
         """Replace the log by one that begins at `base`; a crash leaves either the old or the new, whole."""
         self.installing = base
-        self.log.install(header_of(base, ordinal, term), state_of(base))
+        self.log.install(header_of(base, ordinal, term), snapshot_of(base))
         self.replace()
 
     def replace(self) -> None:
@@ -200,19 +202,19 @@ class Model:
     def check_recovered(self, files: FileSystem) -> None:
         """Open after a crash: nothing lost that was durable, nothing there that never was; all works."""
         log = open_log(files, self.options)
-        assert not log.recovery.fenced, log.recovery
-        assert not log.damage
+        assert not log.recovery.quarantined, log.recovery
+        assert not log.corruptions
         if log.first_index == self.installing and self.installing not in self.firsts:
             self.replace()
         assert log.first_index in self.firsts, (log.first_index, self.firsts)
         assert self.floor <= log.last_index <= len(self.maybe), (self.floor, log.last_index, len(self.maybe))
         assert same(contents(log)) == same(self.maybe[log.first_index - 1 : log.last_index])
         assert log.durable_index == log.last_index
-        base, state = log.load_state()
-        assert state == (None if base == 1 else state_of(base))
+        base, snapshot = log.load_snapshot()
+        assert snapshot == (None if base == 1 else snapshot_of(base))
         for each in log.bases:
             if each < base:
-                first = log.open_view(each).rows(TOPIC, 0, each - 1, 1, 1)[0]
+                first = log.open_offset_index(each).rows(TOPIC, 0, each - 1, 1, 1)[0]
                 assert first == row_of(self.maybe[each - 1], 4096 + FRAME_HEADER_BYTES)
         before = same(contents(log))
         added = same(fill(log, 8, 700, term=log.last_term + 1))

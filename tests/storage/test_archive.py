@@ -17,22 +17,22 @@ from hypothesis import strategies as st
 
 from quorumlog.proto.batch import Record, decode_batch, encode_batch
 from quorumlog.proto.batch_pb2 import CODEC_ZSTD
-from quorumlog.storage.archive import comparison, thinning, writer
+from quorumlog.storage.archive import comparison, filtering, writer
 from quorumlog.storage.archive import source as archive_source
 from quorumlog.storage.archive.archive import Archive, archive_file
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.comparison import Differs
-from quorumlog.storage.archive.condense import Condenser
 from quorumlog.storage.archive.newest import NewestRecords
-from quorumlog.storage.archive.order import Condensed, CondenseOrder, outcome_from_json, outcome_to_json
+from quorumlog.storage.archive.order import RewriteRequest, RewriteResult, outcome_from_json, outcome_to_json
+from quorumlog.storage.archive.rewrite import TopicRewriter
 from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
-from quorumlog.storage.errors import Damaged, NotHere
-from quorumlog.storage.fences import Fences
+from quorumlog.storage.errors import Corrupt, NotHere
 from quorumlog.storage.files import DirectoryEntry
+from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
+from quorumlog.storage.offset_index_set import OffsetIndexSet
+from quorumlog.storage.quarantine import Quarantine
 from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.view import ActiveView, BatchRow
-from quorumlog.storage.view_set import ViewSet
 from tests.support.simulated_disk import SimulatedDisk
 
 TOPIC: Final = 3
@@ -44,13 +44,13 @@ class Shelf:
 
     def __init__(self) -> None:
         self.directory = SegmentDirectory(SimulatedDisk(), Path("/archive"))
-        self.archive = Archive(self.directory, Fences([], lambda _: True))
-        self.condensed: Condensed | None = None
+        self.archive = Archive(self.directory, Quarantine([], lambda _: True))
+        self.rewritten: RewriteResult | None = None
 
-    def write(self, partitions: Sequence[Batches]) -> CondenseOrder:
+    def write(self, partitions: Sequence[Batches]) -> RewriteRequest:
         """Write the records as they are; return an order for them."""
         ends = [sum(map(len, batches)) for batches in partitions]
-        order = CondenseOrder(TOPIC, 0, (), (), 100, tuple((0, end) for end in ends))
+        order = RewriteRequest(TOPIC, 0, (), (), 100, tuple((0, end) for end in ends))
         writer = ArchiveWriter(self.directory, order, "m", 1 << 20)
         for number, batches in enumerate(partitions):
             offset = 0
@@ -68,14 +68,14 @@ class Shelf:
             self.archive.found(file)
         self.archive.topics = {TOPIC: ArchivedTopic(100, tuple(files), tuple(sizes), 1)}
 
-    def condense(self, order: CondenseOrder, file_bytes: int = 400) -> Condensed:
-        condenser = Condenser(order, OpenFiles(self.directory, self.directory), "m", file_bytes)
-        for _ in condenser.steps():
+    def rewrite(self, order: RewriteRequest, file_bytes: int = 400) -> RewriteResult:
+        rewriter = TopicRewriter(order, OpenFiles(self.directory, self.directory), "m", file_bytes)
+        for _ in rewriter.steps():
             pass
-        assert condenser.condensed is not None
-        self.archive.take_in(condenser.condensed)
-        self.name(condenser.condensed.files, condenser.condensed.sizes)
-        return condenser.condensed
+        assert rewriter.rewritten is not None
+        self.archive.take_in(rewriter.rewritten)
+        self.name(rewriter.rewritten.files, rewriter.rewritten.sizes)
+        return rewriter.rewritten
 
     def read(self, partition: int) -> dict[int, Record]:
         """Read all from the start, as a consumer does."""
@@ -125,15 +125,15 @@ partitions = st.lists(st.lists(st.lists(records, min_size=1, max_size=6), max_si
 def test_what_is_left_is_found_at_its_offset(partitions: Sequence[Batches], is_compaction: bool) -> None:
     shelf = Shelf()
     order = replace(shelf.write(partitions), newest_only=is_compaction)
-    condensed = shelf.condense(order)
+    rewritten = shelf.rewrite(order)
     for number, batches in enumerate(partitions):
         expected = offsets(batches)
         assert shelf.read(number) == (newest(expected) if is_compaction else expected)
         assert shelf.archive.end(TOPIC, number) == len(expected)
     if is_compaction:
         left = [record for batches in partitions for record in newest(offsets(batches)).values()]
-        assert condensed.records == len(left)
-        assert condensed.tombstones == sum(each.value is None and each.key is not None for each in left)
+        assert rewritten.records == len(left)
+        assert rewritten.tombstones == sum(each.value is None and each.key is not None for each in left)
 
 
 @given(st.lists(st.lists(records, min_size=1, max_size=6), min_size=1, max_size=12), st.integers(0, 40))
@@ -142,7 +142,7 @@ def test_old_tombstones_go_and_leave_a_trace(batches: Batches, before: int) -> N
     """A batch is of entry 10 + its offset."""
     shelf = Shelf()
     order = replace(shelf.write([batches]), newest_only=True, tombstones_before=10 + before)
-    condensed = shelf.condense(order)
+    rewritten = shelf.rewrite(order)
     base, limit = 0, 0  # the first batch that is not older
     for batch in batches:
         limit = base + len(batch) if base < before else limit
@@ -150,13 +150,13 @@ def test_old_tombstones_go_and_leave_a_trace(batches: Batches, before: int) -> N
     left = newest(offsets(batches), limit)
     assert shelf.read(0) == left
     gone = newest(offsets(batches)).keys() - left.keys()
-    assert condensed.deletes_gone == (max(gone, default=-1) + 1,)
+    assert rewritten.deletes_gone == (max(gone, default=-1) + 1,)
 
 
 def test_records_before_the_start_go() -> None:
     shelf = Shelf()
     order = shelf.write([[[Record(b"%d" % number)] for number in range(20)]])
-    shelf.condense(replace(order, extents=((12, 20),)))
+    shelf.rewrite(replace(order, extents=((12, 20),)))
     assert sorted(shelf.archive.rows(TOPIC, 0, 12, 10**6, 100)[0][1][1:2]) == [12]
     assert not shelf.archive.rows(TOPIC, 1, 0, 1, 1)
 
@@ -176,7 +176,7 @@ def test_many_keys_go_through_a_file(tmp_path: Path) -> None:
 def test_records_that_go_count_against_the_speed_limit() -> None:
     shelf, batch = Shelf(), [Record(b"value", b"key")]
     order = replace(shelf.write([[batch] * 10]), newest_only=True)
-    steps = Condenser(order, OpenFiles(shelf.directory, shelf.directory), "m").steps()
+    steps = TopicRewriter(order, OpenFiles(shelf.directory, shelf.directory), "m").steps()
     assert list(steps) == [len(encode_batch(batch, CODEC_ZSTD)[1])] * 30  # to search, to write, to compare
 
 
@@ -210,18 +210,20 @@ def test_the_comparison_does_not_hold_all_keys(count: int, key_bytes: int, value
     order = shelf.write([[records[start : start + step] for start in range(0, count, step)]])
     order = replace(order, newest_only=True, tombstones_before=10 * count)
     with patch.object(comparison, "KEYS", 200):
-        assert peak_bytes(lambda: shelf.condense(order)) < 3_000_000
+        assert peak_bytes(lambda: shelf.rewrite(order)) < 3_000_000
 
 
 def test_times_are_found_behind_what_was_taken_out() -> None:
     shelf = Shelf()
     order = shelf.write([[[Record(b"v", b"k%d" % (number % 3))] for number in range(9)]])
-    shelf.condense(replace(order, newest_only=True))
-    views = ViewSet(SimpleNamespace(archive=shelf.archive, bases=(100,), open_view=None))
-    views.begin(ActiveView(100))
-    views.active.ensure(TOPIC, 0, 9)
-    assert views.offset_at_time(TOPIC, 0, 1_002) == (6, 1_006)
-    assert views.offset_at_time(TOPIC, 0, 1_009) is None
+    shelf.rewrite(replace(order, newest_only=True))
+    offset_indexes = OffsetIndexSet(
+        SimpleNamespace(archive=shelf.archive, bases=(100,), open_offset_index=None)
+    )
+    offset_indexes.begin(ActiveOffsetIndex(100))
+    offset_indexes.active.ensure(TOPIC, 0, 9)
+    assert offset_indexes.offset_at_time(TOPIC, 0, 1_002) == (6, 1_006)
+    assert offset_indexes.offset_at_time(TOPIC, 0, 1_009) is None
 
 
 def _kept(change: Callable[[list[int]], list[int]]) -> tuple[object, str, Any]:
@@ -264,15 +266,15 @@ def _early_tombstones(self: NewestRecords, partition: int, columns: Any, **_: bo
 
 
 REAL_ADD: Final = NewestRecords.add
-REAL_WITH_RECORDS: Final = thinning.with_records
+REAL_WITH_RECORDS: Final = filtering.with_records
 BUGS: Final = {
     "a record is dropped": _kept(lambda kept: kept[:-1]),
     "all are kept": (NewestRecords, "kept", lambda self, first, count: list(range(count))),
     "a whole batch is dropped": _kept(lambda kept: [] if len(kept) == 1 else kept),
-    "another value": (thinning, "with_records", _other_value),
-    "other offsets": (thinning, "with_records", _other_offsets),
-    "swapped records": (thinning, "with_records", _swapped),
-    "wrong deltas": (thinning, "with_records", _wrong_deltas),
+    "another value": (filtering, "with_records", _other_value),
+    "other offsets": (filtering, "with_records", _other_offsets),
+    "swapped records": (filtering, "with_records", _swapped),
+    "wrong deltas": (filtering, "with_records", _wrong_deltas),
     "wrong map": (NewestRecords, "add", _wrong_map),
     "a tombstone goes too early": (NewestRecords, "add", _early_tombstones),
 }
@@ -287,8 +289,8 @@ def test_a_mistake_is_found_before_anyone_relies_on_the_result(bug: str) -> None
     order = replace(shelf.write([batches]), newest_only=True)
     owner, name, value = BUGS[bug]
     with patch.object(owner, name, value), pytest.raises(Differs):
-        shelf.condense(order)
-    shelf.condense(order)
+        shelf.rewrite(order)
+    shelf.rewrite(order)
 
 
 def test_a_damaged_source_is_noticed() -> None:
@@ -297,10 +299,10 @@ def test_a_damaged_source_is_noticed() -> None:
     path = shelf.directory.file(order.files[0], "data")
     inode = shelf.directory.files.names[path]  # type: ignore[attr-defined]
     inode.cached[40] ^= 1
-    with pytest.raises(Damaged, match="body crc"):
-        shelf.condense(order)
+    with pytest.raises(Corrupt, match="body crc"):
+        shelf.rewrite(order)
     check = shelf.archive.begin_check(archive_file(order.files[0]))
-    with pytest.raises(Damaged, match="sum: expected"):
+    with pytest.raises(Corrupt, match="sum: expected"):
         check.step(10**9)
 
 
@@ -313,25 +315,27 @@ def test_a_file_that_is_not_here_says_so() -> None:
 
 
 def test_orders_and_results_travel_as_text() -> None:
-    order = CondenseOrder(3, 9, (2**64 - 1,), (1, 5), 9, ((0, 5), (2, 7)), newest_only=True)
-    assert CondenseOrder.from_json(order.to_json()) == order
-    condensed = Condensed(("a",), (1,), (2,), 3, 4, (0, 5))
-    assert outcome_from_json(outcome_to_json(condensed)) == condensed
+    order = RewriteRequest(3, 9, (2**64 - 1,), (1, 5), 9, ((0, 5), (2, 7)), newest_only=True)
+    assert RewriteRequest.from_json(order.to_json()) == order
+    rewritten = RewriteResult(("a",), (1,), (2,), 3, 4, (0, 5))
+    assert outcome_from_json(outcome_to_json(rewritten)) == rewritten
 
 
 def test_condensing_keeps_a_bounded_part_of_the_views_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     """With 10^8 short records all of them have 800 MB."""
     shelf = Shelf()
-    files = shelf.condense(shelf.write([[[Record(b"%d" % number)] for number in range(30)]]), 1).files
+    files = shelf.rewrite(shelf.write([[[Record(b"%d" % number)] for number in range(30)]]), 1).files
     opened = OpenFiles(shelf.directory, shelf.directory)
     source = TopicSource(opened, files, ())
     assert len(list(source.batches(TOPIC, 0, 0))) == len(opened._files) == 30
-    size = shelf.archive.open(files[0]).view.size_bytes
+    size = shelf.archive.open(files[0]).offset_index.size_bytes
     monkeypatch.setattr(archive_source, "MAPPED_BYTES", 5 * size)
     opened = OpenFiles(shelf.directory, shelf.directory)
     source = TopicSource(opened, files, ())
     for _ in source.batches(TOPIC, 0, 0):
-        assert opened._mapped == sum(file.view.size_bytes for file in opened._files.values()) <= 5 * size
+        assert (
+            opened._mapped == sum(file.offset_index.size_bytes for file in opened._files.values()) <= 5 * size
+        )
     assert len(opened._files) == 5
 
 
@@ -350,13 +354,13 @@ def test_long_files_are_synced_in_parts(monkeypatch: pytest.MonkeyPatch) -> None
 def test_a_start_looks_at_names_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would take longer with each file, and there may be 65,536."""
     shelf = Shelf()
-    order = shelf.condense(shelf.write([[[Record(b"%d" % number)] for number in range(20)]]), file_bytes=1)
+    order = shelf.rewrite(shelf.write([[[Record(b"%d" % number)] for number in range(20)]]), file_bytes=1)
     disk = shelf.directory.files
     assert isinstance(disk, SimulatedDisk)
     disk.open(shelf.directory.path / "left.tmp", create=True)
     monkeypatch.setattr(DirectoryEntry, "size", property(lambda _: pytest.fail("a file was looked at")))
     disk.calls.clear()
-    archive = Archive(shelf.directory, Fences([], lambda _: True))
+    archive = Archive(shelf.directory, Quarantine([], lambda _: True))
     archive.look()
     assert archive.here >= set(order.files)
     assert (disk.calls["list"], disk.calls["unlink"], disk.calls["open"]) == (1, 1, 0)
@@ -388,5 +392,5 @@ def test_files_that_a_start_finds_survive_a_power_loss() -> None:
     disk, path = shelf.directory.files, shelf.directory.file(file, "data")
     assert isinstance(disk, SimulatedDisk)
     assert path not in disk.stored_names
-    Archive(shelf.directory, Fences([], lambda _: True)).look()
+    Archive(shelf.directory, Quarantine([], lambda _: True)).look()
     assert path in disk.stored_names

@@ -10,42 +10,44 @@ import pytest
 from quorumlog.proto.batch import encode_values
 from quorumlog.storage.archive.archive import no_archive
 from quorumlog.storage.catalogue import segments
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.loader import Cold
-from quorumlog.storage.sealed_view import SealedView
-from quorumlog.storage.view import ANY_TIMESTAMP, ActiveView, BatchRow, Span
-from quorumlog.storage.view_set import ViewSet
+from quorumlog.storage.offset_index import ANY_TIMESTAMP, ActiveOffsetIndex, BatchRow, Span
+from quorumlog.storage.offset_index_set import OffsetIndexSet
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 
 class History:
-    """A ViewSource with three partitions, and every batch that was written."""
+    """A OffsetIndexSource with three partitions, and every batch that was written."""
 
     def __init__(self, seed, *, has_timestamps=True):
         self.random, self.has_timestamps = random.Random(seed), has_timestamps
         self.archive, self.bases, self.files, self.time_ms = no_archive(), (1,), {}, 100
         self.batches = [[], [], []]  # by partition: base and row
-        self.views = ViewSet(self)
-        self.views.begin(ActiveView(1))
+        self.offset_indexes = OffsetIndexSet(self)
+        self.offset_indexes.begin(ActiveOffsetIndex(1))
         for partition in range(3):
-            self.views.active.ensure(1, partition)
+            self.offset_indexes.active.ensure(1, partition)
 
-    def open_view(self, base):
-        return SealedView(memoryview(self.files[base]), f"{base}.view")
+    def open_offset_index(self, base):
+        return SealedOffsetIndex(memoryview(self.files[base]), f"{base}.view")
 
     def append(self, partition):
         self.time_ms += self.random.randrange(3)
         header, _ = encode_values([b"value"] * self.random.randint(1, 3), self.random.randrange(1, 1_000))
-        row = BatchRow.of(header, self.bases[-1], self.views.next_offset(1, partition), self.time_ms, 0)
-        self.views.active.add(1, partition, row)
+        row = BatchRow.of(
+            header, self.bases[-1], self.offset_indexes.next_offset(1, partition), self.time_ms, 0
+        )
+        self.offset_indexes.active.add(1, partition, row)
         self.batches[partition].append((self.bases[-1], row))
 
     def roll(self):
-        view = self.views.active
-        view.has_timestamps = self.has_timestamps
-        self.files[view.base] = view.to_bytes(view.base + 1)
-        self.bases += (view.base + 1,)
-        self.views.begin(view.following(view.base + 1))
-        self.views.sealed(view.base)
+        offset_index = self.offset_indexes.active
+        offset_index.has_timestamps = self.has_timestamps
+        self.files[offset_index.base] = offset_index.to_bytes(offset_index.base + 1)
+        self.bases += (offset_index.base + 1,)
+        self.offset_indexes.begin(offset_index.following(offset_index.base + 1))
+        self.offset_indexes.sealed(offset_index.base)
 
     def change(self):
         chance = self.random.random()
@@ -55,31 +57,31 @@ class History:
             self.roll()
         elif chance < 0.95 and len(self.bases) > 1:
             self.bases = self.bases[1:]
-            self.views.forget_before(self.bases[0])
+            self.offset_indexes.forget_before(self.bases[0])
         else:  # a restart
-            active, self.views = self.views.active, ViewSet(self)
-            self.views.begin(active)
+            active, self.offset_indexes = self.offset_indexes.active, OffsetIndexSet(self)
+            self.offset_indexes.begin(active)
 
     def check(self, partition, share, size, time_ms):
         """Compare each kind of lookup with a scan, from a start that is a share of the retained offsets."""
-        views = self.views
+        offset_indexes = self.offset_indexes
         stored = [(base, row) for base, row in self.batches[partition] if base >= self.bases[0]]
         if not stored:
             return
         start = stored[int(share * len(stored))][1].next_offset - 1
         rest = [(base, row) for base, row in stored if row.next_offset > start]
-        assert views.rows(1, partition, start, 0, 1) == rest[:1]
+        assert offset_indexes.rows(1, partition, start, 0, 1) == rest[:1]
         later = ((row.base_offset, row.append_time_ms) for _, row in rest if row.append_time_ms >= time_ms)
-        assert views.offset_at_time(1, partition, time_ms, start) == next(later, None)
+        assert offset_indexes.offset_at_time(1, partition, time_ms, start) == next(later, None)
 
         def size_after(last_base):
             return sum(row.body_size for base, row in stored if base > last_base)
 
         retained = size_after(rest[0][0] - 1)
-        assert views.sizes(1, partition, start) == (retained, size_after(0) - retained)
+        assert offset_indexes.sizes(1, partition, start) == (retained, size_after(0) - retained)
         ends = [row.next_offset for base, row in rest if size_after(base) >= size]
-        assert views.start_keeping(1, partition, start, size) == max(ends, default=start)
-        spans = list(views.file_spans(1, partition, start, 900))
+        assert offset_indexes.start_keeping(1, partition, start, size) == max(ends, default=start)
+        spans = list(offset_indexes.file_spans(1, partition, start, 900))
         for _, row in rest:
             assert row.last_timestamp_ms < 900 or any(s.first < row.next_offset <= s.end for s in spans)
 
@@ -99,11 +101,11 @@ def test_lookups_equal_a_scan_though_the_log_changes_during_each_read(seed, monk
     history, reads = History(seed), 0
     for _ in range(150):
         history.change()
-        dice, views, results = history.random, history.views, {}
+        dice, offset_indexes, results = history.random, history.offset_indexes, {}
         asked = dice.randrange(3), dice.random(), dice.randint(1, 500), dice.randint(99, history.time_ms + 1)
-        while history.views is views:
+        while history.offset_indexes is offset_indexes:
             try:
-                views.loader.attempt(partial(history.check, *asked), results)
+                offset_indexes.loader.attempt(partial(history.check, *asked), results)
                 break
             except Cold as cold:
                 results[cold.key], reads = cold.run(), reads + 1
@@ -113,32 +115,34 @@ def test_lookups_equal_a_scan_though_the_log_changes_during_each_read(seed, monk
 
 def test_a_corrupt_view_fails_only_the_lookups_that_need_it_until_its_repair():
     history, rows = filled()
-    views, intact, history.files[5] = history.views, history.files[5], b"corrupt"
+    offset_indexes, intact, history.files[5] = history.offset_indexes, history.files[5], b"corrupt"
     for row in (rows[3], rows[5]):
-        assert views.rows(1, 0, row.base_offset, 0, 1)[0][1] == row
-    assert views.offset_at_time(1, 0, rows[7].append_time_ms)[0] == rows[7].base_offset
+        assert offset_indexes.rows(1, 0, row.base_offset, 0, 1)[0][1] == row
+    assert offset_indexes.offset_at_time(1, 0, rows[7].append_time_ms)[0] == rows[7].base_offset
     lookups = [
-        lambda: views.rows(1, 0, rows[4].base_offset, 0, 1),
-        lambda: views.offset_at_time(1, 0, rows[4].append_time_ms),
-        lambda: list(views.file_spans(1, 0, 0, 0)),
-        lambda: views.sizes(1, 0, 0),
+        lambda: offset_indexes.rows(1, 0, rows[4].base_offset, 0, 1),
+        lambda: offset_indexes.offset_at_time(1, 0, rows[4].append_time_ms),
+        lambda: list(offset_indexes.file_spans(1, 0, 0, 0)),
+        lambda: offset_indexes.sizes(1, 0, 0),
     ]
     for lookup in lookups:
-        with pytest.raises(Damaged, match=r"5\.view"):
+        with pytest.raises(Corrupt, match=r"5\.view"):
             lookup()
     size = sum(row.body_size for row in rows[4:])
-    assert views.start_keeping(1, 0, 0, size) <= rows[4].base_offset
+    assert offset_indexes.start_keeping(1, 0, 0, size) <= rows[4].base_offset
     history.files[5] = intact
-    views.forget(5)
+    offset_indexes.forget(5)
     assert all(lookup() for lookup in lookups)
 
 
 def test_views_of_older_releases_are_scanned_for_timestamps_once():
     history, rows = filled(has_timestamps=False)
-    views = history.views
-    files = list(views.file_spans(1, 0, 0, 1_000))
+    offset_indexes = history.offset_indexes
+    files = list(offset_indexes.file_spans(1, 0, 0, 1_000))
     assert files == [Span(ANY_TIMESTAMP, row.base_offset, row.next_offset) for row in rows]
     for file in files:
-        views.refine(1, 0, 0, *views.block_spans(1, 0, file.first))
-    assert list(views.file_spans(1, 0, 0, 0)) == list(filled()[0].views.file_spans(1, 0, 0, 0))
-    assert not list(views.file_spans(1, 0, 0, 1_000))
+        offset_indexes.refine(1, 0, 0, *offset_indexes.block_spans(1, 0, file.first))
+    assert list(offset_indexes.file_spans(1, 0, 0, 0)) == list(
+        filled()[0].offset_indexes.file_spans(1, 0, 0, 0)
+    )
+    assert not list(offset_indexes.file_spans(1, 0, 0, 1_000))

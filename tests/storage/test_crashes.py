@@ -216,9 +216,9 @@ def test_a_power_loss_right_after_the_start_that_follows_a_kill_recovers(script:
                 continue
             started = disk.after_kill()
             log = open_log(started)
-            assert not log.recovery.fenced
+            assert not log.recovery.quarantined
             again = open_log(started.after_power_loss(random.Random(seed)))
-            assert not again.recovery.fenced
+            assert not again.recovery.quarantined
             assert again.last_index == log.last_index, "it was durable when the log had been opened"
     assert step > 3
 
@@ -246,11 +246,11 @@ def test_random_work_with_crashes_never_loses_synced_entries(seed: int) -> None:
             disk.write_back(rng)
             disk = disk.after_power_loss(rng)
         log = open_log(disk, model.options)
-        assert not log.recovery.fenced, log.recovery
+        assert not log.recovery.quarantined, log.recovery
         assert log.first_index in model.firsts
         assert model.floor <= log.last_index <= len(model.maybe)
         assert same(contents(log)) == same(model.maybe[log.first_index - 1 : log.last_index])
-        base, _ = log.load_state()
+        base, _ = log.load_snapshot()
         model.log = log
         model.maybe = model.maybe[: log.last_index]
         model.floor = log.last_index

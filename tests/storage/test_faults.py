@@ -10,7 +10,17 @@ import pytest
 
 from quorumlog.storage.errors import NoSpace, SyncFailed
 from quorumlog.storage.log import Log, LogOptions
-from tests.storage.model import OPTIONS, Model, contents, fill, next_frame, open_log, same, state_of, view_of
+from tests.storage.model import (
+    OPTIONS,
+    Model,
+    contents,
+    fill,
+    next_frame,
+    offset_index_of,
+    open_log,
+    same,
+    snapshot_of,
+)
 from tests.support.simulated_disk import SimulatedDisk
 
 
@@ -258,16 +268,16 @@ def test_a_seal_that_found_no_room_is_done_again() -> None:
     model = Model(disk)
     model.append(10)
     model.append(10, rolls=True)
-    view = view_of(1, model.maybe[:1])
+    offset_index = offset_index_of(1, model.maybe[:1])
     for name in ("view", "state"):
         disk.fail("pwritev", errno.EDQUOT, name=name)
         with pytest.raises(NoSpace):
-            model.log.seal(1, view, state_of(2))
-        assert model.log.load_state() == (1, None)
-    model.log.seal(1, view.to_bytes(2), state_of(2))
-    assert model.log.has_view(1)
-    assert not model.log.has_view(2)
-    assert model.log.load_state() == (2, state_of(2))
+            model.log.seal(1, offset_index, snapshot_of(2))
+        assert model.log.load_snapshot() == (1, None)
+    model.log.seal(1, offset_index.to_bytes(2), snapshot_of(2))
+    assert model.log.has_offset_index(1)
+    assert not model.log.has_offset_index(2)
+    assert model.log.load_snapshot() == (2, snapshot_of(2))
 
 
 def test_what_cannot_be_undone_is_fatal() -> None:

@@ -24,8 +24,12 @@ def test_the_sizes_are_those_of_the_drawings() -> None:
     assert layout.SEGMENT_HEADER.size == 76
     assert layout.SYNCED_SLOT.size + layout.SUM.size == 24
     assert (layout.INDEX_HEADER_BYTES, layout.INDEX_SLOT.size) == (48, 16)
-    assert (layout.VIEW_HEADER_BYTES, layout.VIEW_DIRECTORY.size, layout.VIEW_ROW.size) == (72, 48, 80)
-    assert (layout.STATE_HEADER_BYTES, layout.MANIFEST_BYTES) == (40, 92)
+    assert (
+        layout.OFFSET_INDEX_HEADER_BYTES,
+        layout.OFFSET_INDEX_DIRECTORY.size,
+        layout.OFFSET_INDEX_ROW.size,
+    ) == (72, 48, 80)
+    assert (layout.SNAPSHOT_HEADER_BYTES, layout.MANIFEST_BYTES) == (40, 92)
 
 
 def test_the_dumps_in_the_documentation_are_of_the_golden_files() -> None:

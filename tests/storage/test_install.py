@@ -9,13 +9,13 @@ from itertools import pairwise
 import pytest
 
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed, UnknownVersion
+from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed, UnknownVersion
 from quorumlog.storage.format import MANIFEST, SUM
 from quorumlog.storage.installation import Installation, temporary_name
 from quorumlog.storage.log import Log
 from quorumlog.storage.manifest import Manifest
 from quorumlog.storage.segment import file_name
-from quorumlog.storage.state import decode_state, encode_state
+from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from tests.storage.model import (
     GROUP,
     IDENTITY,
@@ -23,10 +23,10 @@ from tests.storage.model import (
     contents,
     fill,
     header_of,
+    offset_index_of,
     open_log,
     same,
-    state_of,
-    view_of,
+    snapshot_of,
 )
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
 
@@ -43,12 +43,12 @@ def old_log(disk: SimulatedDisk) -> Model:
     model.append(8000)
     model.sync()
     for base, following in pairwise(model.log.bases):
-        view = view_of(base, model.maybe[base - 1 : following - 1])
+        offset_index = offset_index_of(base, model.maybe[base - 1 : following - 1])
         if following == BASE:  # its last entry is not committed
             break
-        model.log.seal(base, view, state_of(following))
+        model.log.seal(base, offset_index, snapshot_of(following))
     assert model.log.bases == (1, 3, 5, 7, 9)
-    assert not model.log._derived.has_state(BASE)
+    assert not model.log._derived.has_snapshot(BASE)
     return model
 
 
@@ -60,21 +60,21 @@ def is_new(log: Log) -> bool:
     """Whether it is the new log, whole; an old one must be whole too."""
     if log.first_index == BASE:
         assert (log.last_index, log.last_term, log.term_at(BASE - 1)) == (BASE - 1, 9, 9)
-        assert log.load_state() == (BASE, state_of(BASE))
+        assert log.load_snapshot() == (BASE, snapshot_of(BASE))
         return True
     assert (log.first_index, log.last_index) == (1, 9)
     assert len(contents(log)) == 9
-    assert log.load_state() == (7, state_of(7))
+    assert log.load_snapshot() == (7, snapshot_of(7))
     return False
 
 
 def test_afterwards_nothing_but_the_new_beginning_is_there() -> None:
     disk = SimulatedDisk()
     model = old_log(disk)
-    model.log.install(header_of(BASE, 7), state_of(BASE))
+    model.log.install(header_of(BASE, 7), snapshot_of(BASE))
     assert is_new(model.log)
     assert model.log.durable_index == BASE - 1
-    assert not model.log.damage
+    assert not model.log.corruptions
     assert names_of(disk) == {file_name(BASE, suffix) for suffix in ("log", "index", "state")}
     frames = fill(model.log, 9, 700, term=9)
     model.log.sync()
@@ -90,7 +90,7 @@ def test_the_new_segment_is_that_of_the_other_replicas_byte_for_byte() -> None:
     leader = old_log(SimulatedDisk())
     disk = SimulatedDisk()
     follower = open_log(disk)
-    follower.install(leader.log.header_of(7), state_of(7))
+    follower.install(leader.log.header_of(7), snapshot_of(7))
     follower.append(leader.maybe[6:8])
     follower.append([leader.maybe[8]])
     pages = [log._segment(7).store.file.pread(1024, 0) for log in (leader.log, follower)]
@@ -112,7 +112,7 @@ def test_a_crash_at_any_step_and_another_while_it_is_opened_leave_the_old_or_the
         disk = SimulatedDisk()
         model = old_log(disk)
         disk.kill_at(step, rng)
-        killed = _runs_into_a_kill(lambda log=model.log: log.install(header_of(BASE, 7), state_of(BASE)))
+        killed = _runs_into_a_kill(lambda log=model.log: log.install(header_of(BASE, 7), snapshot_of(BASE)))
         second_killed, second = True, 0
         found = disk.after_power_loss(rng) if power else disk.after_kill()
         while second_killed:
@@ -122,7 +122,7 @@ def test_a_crash_at_any_step_and_another_while_it_is_opened_leave_the_old_or_the
             second_killed = _runs_into_a_kill(lambda disk=again: open_log(disk))
             again = again.after_power_loss(rng) if power else again.after_kill()
             log = open_log(again)
-            assert not log.recovery.fenced, (step, second, log.recovery)
+            assert not log.recovery.quarantined, (step, second, log.recovery)
             seen.add(is_new(log))
             if log.first_index == BASE:
                 assert names_of(again) == {file_name(BASE, suffix) for suffix in ("log", "index", "state")}
@@ -149,7 +149,7 @@ def test_a_full_disk_leaves_the_old_log_and_the_install_can_be_tried_again(opera
     for after in range(12):
         disk = SimulatedDisk()
         model = old_log(disk)
-        installation = model.log.begin_install(header_of(BASE, 7), state_of(BASE))
+        installation = model.log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
         before = names_of(disk)
         disk.fail(operation, errno.ENOSPC, after=after)
         try:
@@ -159,7 +159,7 @@ def test_a_full_disk_leaves_the_old_log_and_the_install_can_be_tried_again(opera
             assert names_of(disk) == before
             model.check()
             fill(model.log, 1)
-            installation = model.log.begin_install(header_of(BASE, 7), state_of(BASE))
+            installation = model.log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
             installation.prepare()
         model.log.switch_to(installation)
         for _ in range(2):
@@ -192,7 +192,7 @@ def test_a_disk_that_fails_ends_the_log_and_leaves_a_whole_one(operation: str) -
         model = old_log(disk)
         disk.fail(operation, errno.EIO, after=after)
         try:
-            model.log.install(header_of(BASE, 7), state_of(BASE))
+            model.log.install(header_of(BASE, 7), snapshot_of(BASE))
         except SyncFailed:
             with pytest.raises(SyncFailed):
                 model.log.sync()
@@ -207,12 +207,12 @@ def test_a_disk_that_fails_while_room_is_given_back_ends_the_log_too() -> None:
     disk.fail("rename", errno.ENOSPC)
     disk.fail("unlink", errno.EIO)
     with pytest.raises(SyncFailed, match="install of 9"):
-        model.log.install(header_of(BASE, 7), state_of(BASE))
+        model.log.install(header_of(BASE, 7), snapshot_of(BASE))
 
 
 def decided(disk: SimulatedDisk) -> Installation:
     """An install that a kill interrupts after the decision."""
-    installation = old_log(disk).log.begin_install(header_of(BASE, 7), state_of(BASE))
+    installation = old_log(disk).log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
     installation.prepare()
     return installation
 
@@ -229,7 +229,7 @@ def test_nothing_is_removed_for_a_beginning_that_is_damaged(suffix: str, how: st
     else:
         disk.unlink(path)
     before = names_of(disk)
-    with pytest.raises(Damaged, match=file_name(BASE, suffix) if how == "missing" else path.name):
+    with pytest.raises(Corrupt, match=file_name(BASE, suffix) if how == "missing" else path.name):
         open_log(disk)
     assert names_of(disk) == before
 
@@ -254,7 +254,7 @@ def test_opening_says_that_it_finished() -> None:
 def test_a_log_that_is_closed_amid_an_install_is_finished_when_it_is_opened() -> None:
     disk = SimulatedDisk()
     model = old_log(disk)
-    installation = model.log.begin_install(header_of(BASE, 7), state_of(BASE))
+    installation = model.log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
     installation.prepare()
     model.log.switch_to(installation)
     with pytest.raises(AssertionError, match="being replaced"):
@@ -267,8 +267,8 @@ def test_what_only_a_bug_would_ask_for() -> None:
     model = old_log(SimulatedDisk())
     log = model.log
     with pytest.raises(AssertionError, match="goes back"):
-        log.begin_install(header_of(7, 7), state_of(7))
-    installation = log.begin_install(header_of(BASE, 7), state_of(BASE))
+        log.begin_install(header_of(7, 7), snapshot_of(7))
+    installation = log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
     with pytest.raises(AssertionError, match="before prepare"):
         log.switch_to(installation)
     with pytest.raises(AssertionError, match="before prepare"):
@@ -277,7 +277,7 @@ def test_what_only_a_bug_would_ask_for() -> None:
         log.end_install(installation)
     pending = log.begin_sync()
     with pytest.raises(AssertionError, match="during a sync"):
-        log.begin_install(header_of(BASE, 7), state_of(BASE))
+        log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
     installation.prepare()
     with pytest.raises(AssertionError, match="during a sync"):
         log.switch_to(installation)
@@ -289,7 +289,7 @@ def test_a_spare_that_was_prepared_before_serves_afterwards() -> None:
     disk = SimulatedDisk()
     model = old_log(disk)
     model.log.prepare_next()
-    model.log.install(header_of(BASE, 7), state_of(BASE))
+    model.log.install(header_of(BASE, 7), snapshot_of(BASE))
     before = disk.calls["allocate"]
     fill(model.log, 1, 9000, term=9)
     fill(model.log, 1, 9000, term=9)
@@ -301,7 +301,7 @@ def test_a_reader_keeps_its_old_segment_and_a_new_lookup_fails() -> None:
     """Row 47."""
     model = old_log(SimulatedDisk())
     held = model.log._segment(3)
-    model.log.install(header_of(BASE, 7), state_of(BASE))
+    model.log.install(header_of(BASE, 7), snapshot_of(BASE))
     assert held.read(3).index == 3
     with pytest.raises(Exception, match="the log holds 9 to 8"):
         model.log.read_body(3, 4096, 10)
@@ -318,19 +318,19 @@ def test_flags_that_are_not_known_are_refused() -> None:
 def test_a_state_is_read_piece_by_piece_and_verified_with_the_last() -> None:
     disk = SimulatedDisk()
     log = old_log(disk).log
-    log.write_state(7, bytes(range(250)))
-    state = log.open_state(7)
-    assert state.size == 250
-    assert b"".join(state.read(position, 100) for position in (0, 100, 200)) == bytes(range(250))
-    assert state.read(100, 100) == bytes(range(100, 200))  # again, out of order
+    log.write_snapshot(7, bytes(range(250)))
+    snapshot = log.open_snapshot(7)
+    assert snapshot.size == 250
+    assert b"".join(snapshot.read(position, 100) for position in (0, 100, 200)) == bytes(range(250))
+    assert snapshot.read(100, 100) == bytes(range(100, 200))  # again, out of order
     disk.flip(GROUP / "log" / file_name(7, "state"), 40 + 120, 1)
-    flipped = log.open_state(7)
+    flipped = log.open_snapshot(7)
     flipped.read(0, 100)
     flipped.read(100, 100)
-    with pytest.raises(Damaged, match="crc"):
+    with pytest.raises(Corrupt, match="crc"):
         flipped.read(200, 100)
     log.drop_before(7)
-    assert state.read(0, 3) == b"\x00\x01\x02"
+    assert snapshot.read(0, 3) == b"\x00\x01\x02"
 
 
 @pytest.mark.parametrize("how", ["longer", "another base", "missing"])
@@ -344,8 +344,8 @@ def test_a_state_that_is_not_what_its_name_says_is_damaged(how: str) -> None:
         disk.open(path).pwritev([b"more"], disk.open(path).size())
     else:
         disk.rename(GROUP / "log" / file_name(5, "state"), path)
-    with pytest.raises(Damaged, match=file_name(7, "state")):
-        log.open_state(7)
+    with pytest.raises(Corrupt, match=file_name(7, "state")):
+        log.open_snapshot(7)
 
 
 @pytest.mark.parametrize(("operation", "error"), [("create", errno.EIO), ("unlink", errno.EIO)])
@@ -361,10 +361,10 @@ def test_a_drop_that_fails_ends_the_log_and_is_finished_when_it_is_opened(operat
     log.close()
     found = open_log(disk.after_kill())
     assert found.first_index == (7 if operation == "unlink" else 1)
-    assert not found.recovery.fenced
+    assert not found.recovery.quarantined
     assert [name for name in names_of(disk) if found.first_index == 7 and name < file_name(7, "index")] == []
 
 
 def test_a_state_of_another_size_than_it_says_is_damaged() -> None:
-    with pytest.raises(Damaged, match="size: expected 3, got 4"):
-        decode_state(encode_state(7, b"abc") + b"d", 7, "name")
+    with pytest.raises(Corrupt, match="size: expected 3, got 4"):
+        decode_snapshot(encode_snapshot(7, b"abc") + b"d", 7, "name")

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 import pytest
 
+from quorumlog.storage.offset_index import ActiveOffsetIndex
 from quorumlog.storage.segment_sizes import SegmentSizes
-from quorumlog.storage.view import ActiveView
 from tests.storage.model import TOPIC, Model
 from tests.support.simulated_disk import SimulatedDisk
 
 
 def test_a_segment_whose_offsets_leave_a_gap_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    views = Model(SimulatedDisk()).log.views
-    first = ActiveView(1)
+    offset_indexes = Model(SimulatedDisk()).log.offset_indexes
+    first = ActiveOffsetIndex(1)
     first.ensure(TOPIC, 0, 5)
-    views.begin(first)
+    offset_indexes.begin(first)
 
-    def following(view: ActiveView, base: int) -> ActiveView:
-        after = ActiveView(base)
+    def following(offset_index: ActiveOffsetIndex, base: int) -> ActiveOffsetIndex:
+        after = ActiveOffsetIndex(base)
         after.ensure(TOPIC, 0, 6)
         return after
 
-    monkeypatch.setattr(ActiveView, "following", following)
+    monkeypatch.setattr(ActiveOffsetIndex, "following", following)
     with pytest.raises(AssertionError, match="begins at 6, not 5"):
-        views.begin(first.following(9))
+        offset_indexes.begin(first.following(9))
 
 
 def test_a_size_that_is_not_in_the_total_is_noticed() -> None:

@@ -14,7 +14,7 @@ from quorumlog.storage import keyring
 from quorumlog.storage.archive.batch_file import check_body
 from quorumlog.storage.errors import KeyMissing, NotAuthentic
 from quorumlog.storage.keyring import NO_KEYS, BadKeys, Keyring
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 
 KEY = bytes(range(32))
 KEY_ID = 0xA7BDEF39  # stored batches have it: the fingerprint must never change

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorumlog.storage.errors import Damaged, Locked, OutOfLog, UnknownVersion, WrongIdentity
+from quorumlog.storage.errors import Corrupt, Locked, OutOfLog, UnknownVersion, WrongIdentity
 from quorumlog.storage.format import KIND_MEMBERSHIP, KIND_NO_OP, STARTS_SEGMENT, first_chain
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
@@ -24,7 +24,7 @@ def test_a_new_log_is_empty_and_begins_with_a_stub() -> None:
     assert log.last_chain == first_chain(IDENTITY.cluster_id, IDENTITY.group)
     assert (log.term_at(0), log.term_at(1)) == (0, None)
     assert log.should_roll(0)
-    assert log.load_state() == (1, None)
+    assert log.load_snapshot() == (1, None)
     with pytest.raises(OutOfLog, match="entry 1"):
         log.read(1)
 
@@ -59,9 +59,9 @@ def test_it_finds_the_entries_of_a_kind_in_all_segments() -> None:
     log.sync()
     file = log.segments[0]
     disk.flip(GROUP / "log" / file_name(file.base, "log"), 4096 + 3, 1)
-    with pytest.raises(Damaged):
+    with pytest.raises(Corrupt):
         log.indexes_of_kind(1, KIND_MEMBERSHIP)
-    assert log.damage
+    assert log.corruptions
 
 
 def roll(log: Log) -> int:
@@ -289,7 +289,7 @@ def test_a_seal_is_of_a_finished_durable_segment() -> None:
     with pytest.raises(AssertionError, match="active"):
         model.log.seal(2, b"", b"")
     with pytest.raises(AssertionError, match="base"):
-        model.log.write_state(5, b"")
+        model.log.write_snapshot(5, b"")
 
 
 def test_one_process_at_a_time() -> None:

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.log import Log
 from quorumlog.storage.watermark import encode_slot
 from tests.storage.model import GROUP, Model, fill, open_log
@@ -27,10 +27,12 @@ def opens_whole(disk: SimulatedDisk, floor: int) -> bool:
     """Does the log open with all that was durable? False: it does not open."""
     try:
         log = open_log(disk)
-    except Damaged:
+    except Corrupt:
         return False
-    assert log.recovery.fenced or log.last_index >= floor, f"opened with {log.last_index} of {floor} entries"
-    return not log.recovery.fenced
+    assert log.recovery.quarantined or log.last_index >= floor, (
+        f"opened with {log.last_index} of {floor} entries"
+    )
+    return not log.recovery.quarantined
 
 
 @pytest.mark.integration
@@ -63,7 +65,7 @@ def test_a_last_segment_that_is_lost_after_a_stop_is_missed(clean: bool) -> None
         log.sync()
     crashed = disk.copy()
     lose_last_segment(crashed)
-    with pytest.raises(Damaged, match="the next segment is missing"):
+    with pytest.raises(Corrupt, match="the next segment is missing"):
         open_log(crashed)
 
 
@@ -76,7 +78,7 @@ def test_a_start_makes_up_for_a_mark_that_a_crash_prevented() -> None:
     assert open_log(crashed).last_index == 2  # durable from now on
     crashed = crashed.copy()
     lose_last_segment(crashed)
-    with pytest.raises(Damaged, match="the next segment is missing"):
+    with pytest.raises(Corrupt, match="the next segment is missing"):
         open_log(crashed)
 
 
@@ -103,7 +105,7 @@ def test_a_log_of_version_1_gets_its_marks(entries: int) -> None:
     open_log(again)
     again = again.copy()
     lose_last_segment(again)
-    with pytest.raises(Damaged, match="is missing"):
+    with pytest.raises(Corrupt, match="is missing"):
         open_log(again)
 
 

@@ -13,11 +13,11 @@ from quorumlog.raft.maintenance.retention import Retention
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.derived_files import DerivedFiles
 from quorumlog.storage.errors import NotHere
-from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.log import Log
+from quorumlog.storage.offset_index import ActiveOffsetIndex
+from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.scrub import Scrub
 from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.view import ActiveView
 from tests.storage.model import GROUP, TOPIC, Model
 from tests.support.simulated_disk import SimulatedDisk
 
@@ -54,9 +54,9 @@ def with_segments(count: int) -> Log:
         model.append(10, rolls=True)
     model.sync()
     model.seal()
-    view = ActiveView(count)
-    view.ensure(TOPIC, 0, count - 1)
-    model.log.views.begin(view)
+    offset_index = ActiveOffsetIndex(count)
+    offset_index.ensure(TOPIC, 0, count - 1)
+    model.log.offset_indexes.begin(offset_index)
     return model.log
 
 
@@ -94,12 +94,12 @@ OPERATIONS: dict[str, Callable[[Log], object]] = {
     "check": lambda log: [log.begin_check(SealedFile(2, suffix)) for suffix in ("log", "view", "state")],
     "entry": lambda log: log.read(2),
     "body": lambda log: log.read_body(2, 4096, 10),
-    "rows": lambda log: log.views.rows(TOPIC, 0, 1, 100, 1),
-    "earliest": lambda log: log.views.earliest_offset(TOPIC, 0),
-    "time": lambda log: log.views.offset_at_time(TOPIC, 0, 1002),
-    "ends": lambda log: log.views.offset_at_segment(TOPIC, 0, 2),
+    "rows": lambda log: log.offset_indexes.rows(TOPIC, 0, 1, 100, 1),
+    "earliest": lambda log: log.offset_indexes.earliest_offset(TOPIC, 0),
+    "time": lambda log: log.offset_indexes.offset_at_time(TOPIC, 0, 1002),
+    "ends": lambda log: log.offset_indexes.offset_at_segment(TOPIC, 0, 2),
     "scrub": lambda log: Scrub(log).progress,
-    "state": lambda log: log.write_state(2, b"state"),
+    "state": lambda log: log.write_snapshot(2, b"state"),
     "drop": lambda log: log.begin_drop(3),
     "retention": look_at_retention,
 }
@@ -116,7 +116,7 @@ def test_it_looks_at_a_few_segments_however_many_there_are(operation: str, logs:
     few, many = logs
     looked_at = []
     for log in (few, many):
-        log.views.load_catalogue()
+        log.offset_indexes.load_catalogue()
         log._bases = bases = Counted(log._bases)
         OPERATIONS[operation](log)
         looked_at.append(bases.looked_at)
@@ -129,16 +129,16 @@ def test_the_usable_states_are_found_in_one_walk() -> None:
     bases = Counted(range(1, MANY + 1))
     directory = SegmentDirectory(SimulatedDisk(), GROUP)
     derived = DerivedFiles(directory, set(range(1, MANY)), set(range(2, MANY + 1)))
-    assert derived.usable_states(bases) == list(range(MANY, 1, -1))
+    assert derived.usable_snapshots(bases) == list(range(MANY, 1, -1))
     assert bases.looked_at <= MANY
 
 
 def test_a_state_that_lacks_a_view_before_it_is_not_usable() -> None:
     derived = DerivedFiles(SegmentDirectory(SimulatedDisk(), GROUP), {1, 2, 4}, {2, 3, 4, 5})
-    assert derived.usable_states((1, 2, 3, 4, 5)) == [3, 2]
-    assert derived.newest_state == 5
+    assert derived.usable_snapshots((1, 2, 3, 4, 5)) == [3, 2]
+    assert derived.newest_snapshot == 5
     derived.forget(5)
-    assert derived.newest_state == 4
+    assert derived.newest_snapshot == 4
 
 
 def test_sizes_are_summed_up_as_segments_come_and_go() -> None:
@@ -182,10 +182,10 @@ def test_nothing_is_skipped_between_the_archive_and_a_log_that_begins_later(
     log.archive.topics = {TOPIC: ArchivedTopic(3, (77,), (100,), 3)}
     monkeypatch.setattr(log.archive, "end", lambda *_: 2)
     monkeypatch.setattr(log.archive, "rows", lambda *_: [])
-    assert [row.base_offset for _, row in log.views.rows(TOPIC, 0, 1, 0, 1)] == [2]
+    assert [row.base_offset for _, row in log.offset_indexes.rows(TOPIC, 0, 1, 0, 1)] == [2]
     log._bases = log.bases[5:]
-    log.views.forget_before(log.first_index)
+    log.offset_indexes.forget_before(log.first_index)
     for offset in (1, 2, 4):
         with pytest.raises(NotHere, match="have not been backfilled"):
-            log.views.rows(TOPIC, 0, offset, 0, 1)
-    assert [row.base_offset for _, row in log.views.rows(TOPIC, 0, 5, 0, 1)] == [5]
+            log.offset_indexes.rows(TOPIC, 0, offset, 0, 1)
+    assert [row.base_offset for _, row in log.offset_indexes.rows(TOPIC, 0, 5, 0, 1)] == [5]

@@ -23,18 +23,18 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.checksum import key_id_of
 from quorumlog.storage.archive.comparison import Differs
 from quorumlog.storage.archive.merging import MERGED_BYTES, Merger, split
-from quorumlog.storage.archive.order import Condensed
+from quorumlog.storage.archive.order import RewriteResult
 from quorumlog.storage.archive.source import Batch, OpenFiles, TopicSource
 from quorumlog.storage.keyring import Keyring
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 from tests.storage.test_archive import TOPIC, Shelf
 
 KEY = bytes(range(32))
 KEYS = Keyring([KEY])
 
 
-def stored(shelf: Shelf, condensed: Condensed, partition: int = 0) -> list[Batch]:
-    source = TopicSource(OpenFiles(shelf.directory, shelf.directory), condensed.files, (), KEYS)
+def stored(shelf: Shelf, rewritten: RewriteResult, partition: int = 0) -> list[Batch]:
+    source = TopicSource(OpenFiles(shelf.directory, shelf.directory), rewritten.files, (), KEYS)
     return list(source.batches(TOPIC, partition, 0))
 
 
@@ -74,7 +74,7 @@ def test_any_series_of_rewrites_gives_the_same_records_with_and_without_merging(
         }
         seen = []
         for number, shelf in enumerate(shelves):
-            result = shelf.condense(replace(orders[number], **change), 2_000)
+            result = shelf.rewrite(replace(orders[number], **change), 2_000)
             orders[number] = replace(orders[number], **change, files=result.files)
             batches = [stored(shelf, result, partition) for partition in (0, 1)]
             assert step or any(row.encoding == ENCODING_MERGED for row, _ in batches[0]) == bool(number)
@@ -87,13 +87,13 @@ def test_any_series_of_rewrites_gives_the_same_records_with_and_without_merging(
 def test_single_records_take_little_more_than_their_payload(size: int) -> None:
     dice, shelf = random.Random(1), Shelf()
     order = shelf.write([[[Record(dice.randbytes(size), timestamp_ms=each % 7)] for each in range(1_000)]])
-    result = shelf.condense(replace(order, merges=True), 1 << 30)
+    result = shelf.rewrite(replace(order, merges=True), 1 << 30)
     assert sum(result.sizes) < 1.15 * size * 1_000
     for row, _ in stored(shelf, result):
         assert row.body_size < 1.1 * MERGED_BYTES
         assert row.last_timestamp_ms == 6
-    view = OpenFiles(shelf.directory, shelf.directory).open((result.files[0], "data")).view
-    assert (view.first_append_time_ms, view.last_append_time_ms) == (1_000, 1_999)
+    offset_index = OpenFiles(shelf.directory, shelf.directory).open((result.files[0], "data")).offset_index
+    assert (offset_index.first_append_time_ms, offset_index.last_append_time_ms) == (1_000, 1_999)
 
 
 def single(offset: int, timestamp_ms: int = 0) -> Batch:
@@ -129,4 +129,4 @@ def test_the_comparison_notices_a_wrong_part(column: str, monkeypatch: pytest.Mo
     monkeypatch.setattr(Parts, "write", wrong)
     shelf = Shelf()
     with pytest.raises(Differs):
-        shelf.condense(replace(shelf.write([[[Record(b"value")]] * 3]), merges=True))
+        shelf.rewrite(replace(shelf.write([[[Record(b"value")]] * 3]), merges=True))

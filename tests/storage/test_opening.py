@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.log import Log
 from tests.storage.model import GROUP, Model, contents, fill, open_log, same
 from tests.support.simulated_disk import SimulatedDisk
@@ -31,7 +31,7 @@ def test_opening_costs_the_same_however_many_segments_there_are(clean: bool) -> 
             open_log(disk).close()
         disk = disk.copy()
         log = open_log(disk)
-        log.load_state()
+        log.load_snapshot()
         assert log.recovery.is_clean == clean
         assert len(log.segments) == count
         calls.append(disk.calls)
@@ -75,7 +75,7 @@ def test_a_clean_stop_whose_index_does_not_fit_is_scanned(spoil: str) -> None:
     log = open_log(disk)
     assert not log.recovery.is_clean
     if spoil == "bad last frame":
-        assert log.recovery.fenced[0].entry == 3
+        assert log.recovery.quarantined[0].entry == 3
     else:
         assert same(contents(log)) == same(frames)
 
@@ -115,19 +115,19 @@ def test_a_manifest_that_is_missing_is_made_for_a_new_log_and_missed_in_any_othe
     assert open_log(new).last_index == 0
     used = with_segments(2).copy()
     used.names.pop(GROUP / "manifest")
-    with pytest.raises(Damaged, match="manifest"):
+    with pytest.raises(Corrupt, match="manifest"):
         open_log(used)
     for path in list(used.names):
         if path.suffix in (".log", ".index"):
             del used.names[path]
-    with pytest.raises(Damaged, match="manifest and log files"):
+    with pytest.raises(Corrupt, match="manifest and log files"):
         open_log(used)
 
 
 def test_a_log_whose_first_segment_is_missing_is_refused() -> None:
     disk = with_segments(3).copy()
     disk.names.pop(GROUP / "log" / f"{1:020}.log")
-    with pytest.raises(Damaged, match="first segment is missing"):
+    with pytest.raises(Corrupt, match="first segment is missing"):
         open_log(disk)
 
 
@@ -137,7 +137,7 @@ def test_several_missing_segments_are_noticed() -> None:
         if path.name[:20] in (f"{2:020}", f"{3:020}", f"{5:020}"):
             del disk.names[path]
     log = open_log(disk)
-    assert [each.entry for each in log.recovery.fenced] == [3, 5]
+    assert [each.entry for each in log.recovery.quarantined] == [3, 5]
 
 
 def test_a_real_directory_is_opened_by_its_name(tmp_path: object) -> None:

@@ -10,12 +10,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumlog.storage.errors import Damaged, NoSpace, SyncFailed, UnknownVersion
+from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed, UnknownVersion
 from quorumlog.storage.files import OsFiles, read_file, replace_file, write_all
 from quorumlog.storage.index import Index
 from quorumlog.storage.manifest import Manifest
 from quorumlog.storage.scan import WINDOW_BYTES, count_nonzero_tail
-from quorumlog.storage.state import decode_state, encode_state
+from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from quorumlog.storage.store import Store
 from quorumlog.storage.watermark import ReadSlots, Watermark
 from tests.storage.model import IDENTITY
@@ -157,36 +157,36 @@ def test_the_newer_valid_slot_counts() -> None:
 
 
 @given(st.binary(max_size=100))
-def test_a_state_comes_back(state: bytes) -> None:
-    assert decode_state(encode_state(5, state), 5, "s") == state
+def test_a_state_comes_back(snapshot: bytes) -> None:
+    assert decode_snapshot(encode_snapshot(5, snapshot), 5, "s") == snapshot
 
 
 def test_every_flipped_bit_of_a_state_or_manifest_is_noticed() -> None:
     for good, decode in (
-        (encode_state(5, b"some state"), lambda data: decode_state(data, 5, "s")),
+        (encode_snapshot(5, b"some state"), lambda data: decode_snapshot(data, 5, "s")),
         (Manifest(5, 2, 1, 99).encode(IDENTITY), lambda data: Manifest.decode(data, IDENTITY)),
     ):
         for position in range(len(good)):
             for bit in range(8):
                 bad = bytearray(good)
                 bad[position] ^= 1 << bit
-                with pytest.raises(Damaged):
+                with pytest.raises(Corrupt):
                     decode(bytes(bad))
         for size in range(len(good)):
-            with pytest.raises(Damaged):
+            with pytest.raises(Corrupt):
                 decode(good[:size])
-        with pytest.raises(Damaged):
+        with pytest.raises(Corrupt):
             decode(good + b"x")
 
 
 def test_a_state_of_another_segment_or_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(Damaged, match="base"):
-        decode_state(encode_state(5, b""), 6, "s")
+    with pytest.raises(Corrupt, match="base"):
+        decode_snapshot(encode_snapshot(5, b""), 6, "s")
     with monkeypatch.context() as context:
-        context.setattr("quorumlog.storage.state.VERSION", 2)
-        newer = encode_state(5, b"")
+        context.setattr("quorumlog.storage.snapshot.VERSION", 2)
+        newer = encode_snapshot(5, b"")
     with pytest.raises(UnknownVersion, match="expected 1, got 2"):
-        decode_state(newer, 5, "s")
+        decode_snapshot(newer, 5, "s")
 
 
 def test_a_manifest_comes_back() -> None:

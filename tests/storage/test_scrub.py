@@ -11,15 +11,15 @@ import pytest
 
 from quorumlog.storage.check import FRAME_COST, PIECE_BYTES, PIECE_COST, FileCheck, Neighbours
 from quorumlog.storage.copy import Copy
-from quorumlog.storage.errors import Damaged, NoSpace, OutOfLog, SyncFailed
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log, LogOptions
+from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.scrub import Scrub
 from quorumlog.storage.segment_header import SegmentHeader
 from tests.storage.model import GROUP, IDENTITY, Model, contents, fill, open_log, same
-from tests.storage.test_damage import path, three_segments
+from tests.storage.test_corruption import path, three_segments
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
 
 STEP = 64 * 1024
@@ -30,7 +30,7 @@ def scrub(log: Log, budget: int = STEP) -> list[str]:
     walk = Scrub(log)
     while not walk.is_done:
         walk.step(budget)
-    return sorted(file.name for file in log.fenced)
+    return sorted(file.name for file in log.quarantined)
 
 
 def check(log: Log, file: SealedFile, content: bytes | None = None) -> FileCheck:
@@ -62,7 +62,7 @@ def test_a_whole_log_passes() -> None:
     disk, frames = three_segments()
     log = open_log(disk)
     assert scrub(log) == []
-    assert log.damage == []
+    assert log.corruptions == []
     assert same(contents(log)) == same(frames)
 
 
@@ -168,7 +168,7 @@ def test_a_header_that_does_not_fit_its_neighbours_is_found(header: SegmentHeade
     disk.names[path(3, "log")].write(header.encode(IDENTITY), 0)
     log = open_log(disk)
     scrub(log)
-    assert reason in log.fenced[SealedFile(3, "log")].reason
+    assert reason in log.quarantined[SealedFile(3, "log")].reason
 
 
 def test_the_first_segment_continues_what_the_manifest_says() -> None:
@@ -177,7 +177,7 @@ def test_the_first_segment_continues_what_the_manifest_says() -> None:
     inode.write(SegmentHeader(1, 0, frames[0].chain, 0, 1).encode(IDENTITY), 0)
     log = open_log(disk)
     scrub(log)
-    assert "previous term and chain" in log.fenced[SealedFile(1, "log")].reason
+    assert "previous term and chain" in log.quarantined[SealedFile(1, "log")].reason
 
 
 def test_a_read_error_is_found_and_does_not_end_the_walk() -> None:
@@ -193,9 +193,9 @@ def test_a_read_error_while_opening_fences_the_segment() -> None:
     disk, _ = three_segments()
     log = open_log(disk)
     disk.fail("open", errno.EIO, name=path(1, "log").name)
-    with pytest.raises(Damaged, match="cannot be read"):
+    with pytest.raises(Corrupt, match="cannot be read"):
         log.read(1)
-    assert list(log.fenced) == [SealedFile(1, "log")]
+    assert list(log.quarantined) == [SealedFile(1, "log")]
 
 
 def test_a_damaged_header_hides_only_the_end_of_the_segment_before() -> None:
@@ -246,8 +246,8 @@ def test_what_changes_while_it_is_walked_over_is_no_damage(change: str) -> None:
             model.seal()
         while not walk.is_done:
             walk.step(STEP)
-        assert not model.log.fenced
-        assert model.log.damage == []
+        assert not model.log.quarantined
+        assert model.log.corruptions == []
         if ended:
             assert steps > 5
             return
@@ -261,7 +261,7 @@ def test_a_fence_goes_with_its_segment() -> None:
     log = open_log(disk)
     assert scrub(log) == [path(1, "log").name, path(3, "view").name]
     log.drop_before(3)
-    assert list(log.fenced) == [SealedFile(3, "view")]
+    assert list(log.quarantined) == [SealedFile(3, "view")]
 
 
 def test_a_fence_goes_with_a_truncation() -> None:
@@ -273,10 +273,10 @@ def test_a_fence_goes_with_a_truncation() -> None:
     model.sync()
     disk.flip(path(3, "log"), SEGMENT_HEADER_BYTES + 20, 0)
     assert scrub(model.log) == [path(3, "log").name]
-    with pytest.raises(Damaged):
+    with pytest.raises(Corrupt):
         model.log.truncate_from(4)
     model.log.truncate_from(3)
-    assert not model.log.fenced
+    assert not model.log.quarantined
 
 
 # Serving beside a fence ----------------------------------------------------------------------
@@ -288,7 +288,7 @@ def test_a_fenced_segment_is_refused_and_all_else_goes_on() -> None:
     disk.flip(path(1, "log"), SEGMENT_HEADER_BYTES + frames[0].size + FRAME_HEADER_BYTES, 0)
     before = bytes(disk.names[path(1, "log")].cached)
     log = open_log(disk)
-    with pytest.raises(Damaged, match="entry 2"):
+    with pytest.raises(Corrupt, match="entry 2"):
         log.read(2)
     refused: list[Callable[[], object]] = [
         lambda: log.read(1),
@@ -296,7 +296,7 @@ def test_a_fenced_segment_is_refused_and_all_else_goes_on() -> None:
         lambda: log.read_body(1, SEGMENT_HEADER_BYTES, 1),
     ]
     for read in refused:
-        with pytest.raises(Damaged, match="quarantined") as caught:
+        with pytest.raises(Corrupt, match="quarantined") as caught:
             read()
         assert (caught.value.file, caught.value.entry) == (path(1, "log").name, 2)
     assert [log.term_at(index) for index in (0, 1, 2, 3)] == [0, 1, 1, 1], "terms are not of the bad bytes"
@@ -313,13 +313,13 @@ def test_a_fenced_view_is_not_opened_and_a_table_that_is_bad_fences_it() -> None
     disk, _ = three_segments()
     disk.flip(path(1, "view"), 140, 0)
     log = open_log(disk)
-    view = log.open_view(1)
-    with pytest.raises(Damaged):
-        view.rows(7, 0, 0, 1000, 10)
-    assert list(log.fenced) == [SealedFile(1, "view")]
-    with pytest.raises(Damaged, match="quarantined"):
-        log.open_view(1)
-    log.open_view(3)
+    offset_index = log.open_offset_index(1)
+    with pytest.raises(Corrupt):
+        offset_index.rows(7, 0, 0, 1000, 10)
+    assert list(log.quarantined) == [SealedFile(1, "view")]
+    with pytest.raises(Corrupt, match="quarantined"):
+        log.open_offset_index(1)
+    log.open_offset_index(3)
 
 
 def test_the_term_before_the_active_segment_needs_no_other_file() -> None:
@@ -358,11 +358,11 @@ def test_a_copy_that_passes_takes_the_place_and_lifts_the_fence(suffix: str) -> 
         log.install_copy(copy, whole.neighbours)
     else:
         mend(log, file, good)
-    assert not log.fenced
+    assert not log.quarantined
     assert without_own(bytes(disk.names[path(3, suffix)].cached), suffix) == without_own(good, suffix)
     assert scrub(log) == []
     assert same(contents(log)) == same(frames)
-    assert log.open_view(3).rows(7, 0, 2, 100, 1)
+    assert log.open_offset_index(3).rows(7, 0, 2, 100, 1)
 
 
 def test_a_cut_file_gets_its_size_back() -> None:
@@ -385,12 +385,12 @@ def test_a_bad_copy_never_passes(suffix: str) -> None:
             continue
         bad = bytearray(good)
         bad[position] ^= 1 << rng.randrange(8)
-        with pytest.raises(Damaged):
+        with pytest.raises(Corrupt):
             check(log, SealedFile(3, suffix), bytes(bad))
     for bad_size in (0, len(good) // 2, len(good) - 1):
-        with pytest.raises(Damaged):
+        with pytest.raises(Corrupt):
             check(log, SealedFile(3, suffix), good[:bad_size])
-    with pytest.raises(Damaged):
+    with pytest.raises(Corrupt):
         check(log, SealedFile(3, suffix), good + b"\0")
     check(log, SealedFile(3, suffix), good)
 
@@ -404,7 +404,7 @@ def test_a_copy_from_another_history_never_passes() -> None:
     disk, _, _ = spoiled(path(3, "log"))
     log = open_log(disk)
     foreign = bytes(other.names[path(3, "log")].cached[: other.names[path(3, "log")].size])
-    with pytest.raises(Damaged, match="chain"):
+    with pytest.raises(Corrupt, match="chain"):
         check(log, SealedFile(3, "log"), foreign)
 
 
@@ -452,11 +452,11 @@ def test_a_full_disk_leaves_the_fence_and_the_log_goes_on(operation: str) -> Non
     disk.fail(operation, errno.ENOSPC, name=path(3, "log").name)
     with pytest.raises(NoSpace):
         mend(log, SealedFile(3, "log"), good)
-    assert list(log.fenced) == [SealedFile(3, "log")]
+    assert list(log.quarantined) == [SealedFile(3, "log")]
     fill(log, 1)
     log.sync()
     mend(log, SealedFile(3, "log"), good)
-    assert not log.fenced
+    assert not log.quarantined
 
 
 @pytest.mark.parametrize("operation", ["create", "pwritev", "fsync", "rename", "sync_directory"])
@@ -557,15 +557,15 @@ def test_only_sealed_files_can_be_checked() -> None:
 
 def test_a_seal_that_is_done_again_lifts_the_fences_of_what_it_writes() -> None:
     disk, frames = three_segments()
-    view = bytes(disk.names[path(3, "view")].cached)
+    offset_index = bytes(disk.names[path(3, "view")].cached)
     disk.flip(path(3, "view"), 20, 0)
     disk.flip(path(5, "state"), 20, 0)
     log = open_log(disk)
     assert scrub(log) == [path(3, "view").name, path(5, "state").name]
-    assert log.load_state() == (3, b"state as of 2")
-    log.seal(3, view, b"state as of 4")
-    assert not log.fenced
-    assert log.load_state() == (5, b"state as of 4")
+    assert log.load_snapshot() == (3, b"state as of 2")
+    log.seal(3, offset_index, b"state as of 4")
+    assert not log.quarantined
+    assert log.load_snapshot() == (5, b"state as of 4")
     del frames
 
 
@@ -575,10 +575,10 @@ def test_a_log_that_lacks_a_segment_fences_nothing_and_refuses_to_change() -> No
     for suffix in ("log", "index", "view", "state"):
         disk.unlink(path(3, suffix))
     log = open_log(disk)
-    with pytest.raises(Damaged):
+    with pytest.raises(Corrupt):
         log.read(3)
-    assert not log.fenced
-    assert log.recovery.fenced[0].file == path(3, "log").name
+    assert not log.quarantined
+    assert log.recovery.quarantined[0].file == path(3, "log").name
 
 
 def test_names_of_files() -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from quorumlog.storage.errors import OutOfLog
 from quorumlog.storage.log import Log, LogOptions
-from tests.storage.model import IDENTITY, fill, payload_of, state_of, view_of
+from tests.storage.model import IDENTITY, fill, offset_index_of, payload_of, snapshot_of
 
 OPTIONS = LogOptions(segment_bytes=32 * 1024, segment_entries=50, reserve_bytes=0, open_segments=2)
 
@@ -74,7 +74,7 @@ def test_reading_while_appending_rolling_and_syncing(tmp_path: Path) -> None:
 
     run_beside([newest, all_from_the_first], work)
     assert log.last_index == 601
-    assert log.damage == []
+    assert log.corruptions == []
     assert len(log.bases) > 10
     log.close()
 
@@ -103,7 +103,7 @@ def test_reading_while_truncating_says_out_of_log_and_never_damage(tmp_path: Pat
                 assert log.finish_sync(pending) <= log.last_index
 
     run_beside([tail, tail], work)
-    assert log.damage == []
+    assert log.corruptions == []
     log.close()
 
 
@@ -125,13 +125,13 @@ def test_reading_while_sealing_and_dropping(tmp_path: Path) -> None:
                 frames.extend(fill(log, 30, 300))
                 log.sync()
                 base, following = log.bases[:2]
-                view = view_of(base, frames[base - 1 : following - 1])
-                worker.submit(log.seal, base, view, state_of(following)).result()
+                offset_index = offset_index_of(base, frames[base - 1 : following - 1])
+                worker.submit(log.seal, base, offset_index, snapshot_of(following)).result()
                 if len(log.bases) > 2:
                     log.drop_before(following)
 
     run_beside([oldest, oldest], work)
-    assert log.damage == []
+    assert log.corruptions == []
     log.close()
 
 
@@ -146,5 +146,5 @@ def test_a_segment_that_a_truncation_has_cut_meanwhile_is_not_damaged(tmp_path: 
         sealed.drop(1)
         (tmp_path / "log" / "00000000000000000001.index").unlink(missing_ok=True)
         sealed.get(log.bases, 0, log._active, lambda whole=is_whole: whole)  # type: ignore[misc]
-        assert bool(log.damage) == is_whole
+        assert bool(log.corruptions) == is_whole
     log.close()

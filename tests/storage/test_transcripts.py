@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.storage.errors import Damaged, StorageError
-from quorumlog.storage.fences import SealedFile
+from quorumlog.storage.errors import Corrupt, StorageError
 from quorumlog.storage.log import Log, LogOptions
-from tests.storage.model import GROUP, Model, contents, header_of, open_log, state_of
+from quorumlog.storage.quarantine import SealedFile
+from tests.storage.model import GROUP, Model, contents, header_of, open_log, snapshot_of
 from tests.support.simulated_disk import PowerCut, SimulatedDisk, Step
 from tests.support.transcript import check_transcript, described, short
 
@@ -174,7 +174,7 @@ def test_seal(story: Story) -> None:
     story.lose_power("the view is there, the state has no name yet")
     log = story.open()
     assert log is not None
-    assert (log.load_state(), log.has_view(1)) == ((1, None), True)
+    assert (log.load_snapshot(), log.has_offset_index(1)) == ((1, None), True)
     story.say("    no state: apply all entries again, then seal the segment again")
     story.check(test_seal)
 
@@ -221,7 +221,7 @@ def test_install(story: Story) -> None:
     story.lose_power("the new manifest is in place, the old files are still there")
     log = story.open()
     assert log is not None
-    assert log.load_state() == (100, state_of(100))
+    assert log.load_snapshot() == (100, snapshot_of(100))
     assert (log.first_index, log.last_term) == (100, header_of(100, 9).previous_term)
     story.check(test_install)
 
@@ -248,8 +248,8 @@ def test_spoiled_sealed_file(story: Story) -> None:
         try:
             story.log.read(index)
             story.say(f"read entry {index}: good")
-        except Damaged as damage:
-            story.say(f"read entry {index}: {short(str(damage))}")
+        except Corrupt as corruption:
+            story.say(f"read entry {index}: {short(str(corruption))}")
     story.append(1)
     story.check(test_spoiled_sealed_file)
 

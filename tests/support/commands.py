@@ -94,9 +94,9 @@ class MachineOnLog:
     def __init__(self, directory: Path, *, segment_entries: int = 100_000) -> None:
         options = LogOptions(segment_bytes=1 << 20, segment_entries=segment_entries, reserve_bytes=1 << 16)
         self.log = Log.open(directory, IDENTITY, options=options)
-        self.machine = LogMachine(self.log.views)
+        self.machine = LogMachine(self.log.offset_indexes)
         self.frames: list[Frame] = []
-        base, state = self.log.load_state()
+        base, state = self.log.load_snapshot()
         self.machine.restore(base, state)
         for index in range(base, self.log.last_index + 1):
             self._apply(self.log.read(index))
@@ -130,7 +130,7 @@ class MachineOnLog:
 
     def read(self, topic_id: int, partition: int, offset: int, max_rows: int = 100) -> list[bytes]:
         """Return the bodies from an offset on, as a reader finds them."""
-        located = self.machine.views.rows(topic_id, partition, offset, 1 << 20, max_rows)
+        located = self.machine.offset_indexes.rows(topic_id, partition, offset, 1 << 20, max_rows)
         return [self.log.read_body(base, row.position, row.body_size) for base, row in located]
 
     def _new(self, kind: int, parts: Sequence[bytes]) -> Sequence[CommandResult]:
@@ -142,7 +142,7 @@ class MachineOnLog:
         if frame.starts_segment:
             sealable = self.machine.begin_segment(frame.index)
             if sealable is not None:
-                self.log.seal(sealable.base, sealable.view, sealable.state())
+                self.log.seal(sealable.base, sealable.offset_index, sealable.snapshot())
                 self.machine.sealed(sealable.base)
         return self.machine.apply(frame)
 
@@ -162,7 +162,7 @@ def expiry_before(machine: LogMachine, base: int) -> entry_pb2.Operation:
     move = entry_pb2.MoveLogStart(raft_index=base, archived_at=machine.archives.changed_at)
     for topic in machine.topics:
         starts = [
-            machine.views.offset_at_segment(topic.topic_id, each, base)
+            machine.offset_indexes.offset_at_segment(topic.topic_id, each, base)
             for each in range(len(topic.partitions))
         ]
         move.topics.add(topic_id=topic.topic_id, start_offsets=starts)

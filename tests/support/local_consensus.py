@@ -82,7 +82,7 @@ class LocalConsensus:
         self._waiting: list[_Waiting] = []
         self._received: list[Frame] = []
         self._stopping = False
-        base, state = log.load_state()
+        base, state = log.load_snapshot()
         machine.restore(base, state)
         self.applied_index = base - 1
 
@@ -338,9 +338,9 @@ class LocalConsensus:
 
     def counters(self) -> RaftCounters:
         """See Consensus."""
-        damage, fenced = len(self.log.damage), len(self.log.fenced)
+        damage, quarantined = len(self.log.corruptions), len(self.log.quarantined)
         stages = {stage: Histogram() for stage in Stage}
-        return RaftCounters(Histogram(), Histogram(), stages, 0, 0, damage, fenced)
+        return RaftCounters(Histogram(), Histogram(), stages, 0, 0, damage, quarantined)
 
     # Inside -------------------------------------------------------------------------------------
 
@@ -403,7 +403,7 @@ class LocalConsensus:
         if frame.starts_segment:
             sealable = self.machine.begin_segment(frame.index)
             if sealable is not None:
-                self.log.seal(sealable.base, sealable.view, sealable.state())
+                self.log.seal(sealable.base, sealable.offset_index, sealable.snapshot())
                 self.machine.sealed(sealable.base)
         results = self.machine.apply(frame)
         self.applied_index = frame.index

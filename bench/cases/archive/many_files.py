@@ -24,8 +24,8 @@ from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import TopicFacts
 from quorumlog.node.cleaner.plan import Layout, Piece, Rewrite
 from quorumlog.node.cleaner.rewriter import Rewriter
-from quorumlog.storage.archive.condense import condense_all
-from quorumlog.storage.archive.order import CondenseOrder, Outcome
+from quorumlog.storage.archive.order import Outcome, RewriteRequest
+from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.log import Log
 from quorumlog.storage.platform import Linux
@@ -161,17 +161,17 @@ async def _end_segment(client: AsyncClient) -> None:
 
 async def _sealed(log: Log) -> int:
     """Return the base of the newest segment when those before are sealed."""
-    while not log.has_view(log.bases[-2]):  # noqa: ASYNC110 - no event says it
+    while not log.has_offset_index(log.bases[-2]):  # noqa: ASYNC110 - no event says it
         await asyncio.sleep(_LOOK_AGAIN_S)
     return log.bases[-1]
 
 
-async def _in_small_files(log: Log, orders: Sequence[CondenseOrder], _bytes_per_s: int) -> list[Outcome]:
+async def _in_small_files(log: Log, orders: Sequence[RewriteRequest], _bytes_per_s: int) -> list[Outcome]:
     """Condense in this process, with a file for each batch."""
     archive, group = log.archive, log.archive.directory.path.parent
     archive.prepare()
     segments = SegmentDirectory(archive.directory.files, group / "log")
-    steps = condense_all(orders, OpenFiles(segments, archive.directory), "bench", file_bytes=1)
+    steps = rewrite_all(orders, OpenFiles(segments, archive.directory), "bench", file_bytes=1)
     outcomes = await asyncio.to_thread(lambda: [each for each in steps if not isinstance(each, int)])
     archive.take_in_all(orders, outcomes)
     archive.directory.sync()

@@ -23,17 +23,17 @@ _SETTINGS: Final = {"log.clean_mb_per_s": "100000", "log.replay_bytes": "1000GiB
 async def consumed(run: Run) -> Sequence[Result]:
     """Measure whole batches; batches that have lost every second record; and an empty page cache."""
     async with run.ours(1, _SETTINGS) as ours:
-        logged, whole, thinned = [await ours.target() for _ in range(3)]
+        logged, whole, filter_batch = [await ours.target() for _ in range(3)]
         for first in range(0, _RECORDS, _BATCH):  # in turn, as the log mixes topics
             numbers = range(first, min(first + _BATCH, _RECORDS))
             keys = [b"user-%d" % number for number in numbers]
             await write(ours.client, [batch_of(topic, keys, _VALUE) for topic in (logged, whole)])
-            await write(ours.client, [batch_of(thinned, keys, _VALUE)])
+            await write(ours.client, [batch_of(filter_batch, keys, _VALUE)])
         for first in range(0, _RECORDS, 2 * _BATCH):
             keys = [b"user-%d" % number for number in range(first, min(first + 2 * _BATCH, _RECORDS), 2)]
-            await write(ours.client, [batch_of(thinned, keys, _VALUE)])
+            await write(ours.client, [batch_of(filter_batch, keys, _VALUE)])
         await end_segment(ours.client)
-        for topic in (whole, thinned):
+        for topic in (whole, filter_batch):
             await begin_compaction(ours.client, topic)
             await compacted(ours.client, topic, _RECORDS)
 
@@ -41,7 +41,7 @@ async def consumed(run: Run) -> Sequence[Result]:
             machine.drop_cached(ours.nodes["n1"].data)
             return await _read(ours, topic)
 
-        works: dict[str, Once] = {name: partial(_read, ours, name) for name in (logged, whole, thinned)}
+        works: dict[str, Once] = {name: partial(_read, ours, name) for name in (logged, whole, filter_batch)}
         works |= {f"{name} cold": partial(cold, name) for name in (logged, whole)}
         series = await run.in_turn(works)
 
@@ -51,7 +51,10 @@ async def consumed(run: Run) -> Sequence[Result]:
         return [
             result("read-archived", whole, logged, ""),
             result(
-                "read-archived-thinned", thinned, logged, "; half of the batches lack every second record"
+                "read-archived-thinned",
+                filter_batch,
+                logged,
+                "; half of the batches lack every second record",
             ),
             result("read-archived-cold", f"{whole} cold", f"{logged} cold", "; page cache dropped"),
         ]

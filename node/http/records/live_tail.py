@@ -24,7 +24,7 @@ from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, decode_batch
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.view_set import Located
+from quorumlog.storage.offset_index_set import Located
 
 MAX_TAILS: Final = 8  # at once
 MAX_PARTITIONS: Final = 16  # of one tail: each is waited for by a task, and read by itself

@@ -111,8 +111,8 @@ class Archives(Part):
         replaces, next_base = (present.raft_index, present.next_base) if present is not None else (0, 1)
         if change.replaces != replaces:
             return Refused(Reason.BAD_REQUEST, f"{topic.name}: its archive files changed in entry {replaces}")
-        if not next_base <= change.next_base <= context.view.base:
-            expected = f"{next_base} to {context.view.base}"
+        if not next_base <= change.next_base <= context.offset_index.base:
+            expected = f"{next_base} to {context.offset_index.base}"
             return Refused(Reason.BAD_REQUEST, f"next base: expected {expected}, got {change.next_base}")
         if len(change.files) != len(change.sizes):
             return Refused(Reason.BAD_REQUEST, f"{len(change.files)} files, {len(change.sizes)} sizes")

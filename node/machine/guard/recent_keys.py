@@ -16,7 +16,7 @@ from typing import Final
 from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.part import Part, Parts
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.view import PartitionKey
+from quorumlog.storage.offset_index import PartitionKey
 
 KEYS_MAX: Final = 65_536  # of all partitions: about 7 MB. It decides results: a change needs a feature level
 
@@ -50,16 +50,16 @@ class RecentKeys(Part):
 
     def window(self, partition: PartitionKey, end: int, key_id: int, context: Context) -> Window:
         """Return the window that reaches a partition's end. After a batch without hashes it is empty."""
-        window = self._windows.get(partition) if self._scope == (context.view.base, key_id) else None
+        window = self._windows.get(partition) if self._scope == (context.offset_index.base, key_id) else None
         return window if window is not None and window.end == end else Window(end, end)
 
     def add(self, append: entry_pb2.Append, offset: int, context: Context) -> None:
         """Note the keys of a batch that begins at `offset`."""
         partition = append.topic_id, append.partition
         hashes, key_id = append.key_hashes, append.batch.key_id
-        if self._scope != (context.view.base, key_id) or self._count + len(hashes) > KEYS_MAX:
+        if self._scope != (context.offset_index.base, key_id) or self._count + len(hashes) > KEYS_MAX:
             self._clear()
-            self._scope = context.view.base, key_id
+            self._scope = context.offset_index.base, key_id
         window = self._windows[partition] = self.window(partition, offset, key_id, context)
         known = len(window.last_offsets)
         window.end = offset + len(hashes)

@@ -25,7 +25,7 @@ from quorumlog.node.service.group.readers import Readers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
-from quorumlog.storage.errors import Damaged
+from quorumlog.storage.errors import Corrupt
 
 logger = logging.getLogger(__name__)
 
@@ -249,7 +249,7 @@ class GroupKeeper:
         try:
             place = Place(topic, partition)
             return (await self._raft_group.lookups.offset_at_time(place, time_ms, or_earlier=True))[0]
-        except Damaged as error:
+        except Corrupt as error:
             logger.warning(
                 "topic %d/%d: starting at the earliest offset, because the lookup by time failed: %s",
                 topic_id,

@@ -27,7 +27,7 @@ from quorumlog.proto.batch import (
     encode_batch,
 )
 from quorumlog.proto.dead_letters import UNREAD_HEADER, dead_letter_headers
-from quorumlog.storage.errors import Damaged, NotAuthentic
+from quorumlog.storage.errors import Corrupt, NotAuthentic
 
 _UNLIMITED: Final = 1 << 31  # the record was already accepted, so producer limits do not apply
 
@@ -82,7 +82,7 @@ class DeadLetters:
                 delta = offset - fetched.base_offset
                 for record in batch.between(delta, delta + 1).records():
                     return replace(record, headers=(*record.headers, *headers))
-        except (Damaged, NotAuthentic, BatchError) as error:
+        except (Corrupt, NotAuthentic, BatchError) as error:
             problem = str(error)[:200]
         return self._unread(headers, problem)
 

@@ -33,7 +33,9 @@ class Gaps:
         hidden = self._machine.redactions.hidden(*place.key)
         return (
             bisect_left(hidden, first) < bisect_left(hidden, end)
-            or not self._reader.look_up_now(lambda: not self._machine.views.is_archived(*place.key, first))
+            or not self._reader.look_up_now(
+                lambda: not self._machine.offset_indexes.is_archived(*place.key, first)
+            )
             or place.topic.name.startswith(PREFIX)  # a batch of delayed jobs is copied with its gaps
         )
 

@@ -27,8 +27,8 @@ from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.delays import PARTITIONS, lane_of, stay_ms, topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.errors import Damaged, NotHere
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.errors import Corrupt, NotHere
+from quorumlog.storage.offset_index import BatchRow
 
 logger = logging.getLogger(__name__)
 pb = service_pb2
@@ -58,7 +58,7 @@ class Lanes:
         for lane in range(1, PARTITIONS):
             try:
                 self._look_at(dispatcher, topic, lane)
-            except (Damaged, NotHere) as error:
+            except (Corrupt, NotHere) as error:
                 logger.warning("%s/%d: cannot read delayed jobs: %s", topic.name, lane, error)
 
     def _look_at(self, dispatcher: Dispatcher, topic: Topic, lane: int) -> None:
@@ -69,8 +69,10 @@ class Lanes:
         offset = dispatcher.group.topics[topic.topic_id].offset(lane) or 0
         if where in self._moving or offset >= topic.partitions[lane].next_offset:
             return
-        views = self._machine.views
-        head = self._raft_group.reader.look_up_now(lambda: views.rows(topic.topic_id, lane, offset, 0, 1))
+        offset_indexes = self._machine.offset_indexes
+        head = self._raft_group.reader.look_up_now(
+            lambda: offset_indexes.rows(topic.topic_id, lane, offset, 0, 1)
+        )
         if not head or self._left_ms(where, head[0][1]) is not None:
             task = self._moving[where] = self._do(self._move(where, topic, offset))
             task.add_done_callback(lambda _: self._moving.pop(where))
@@ -84,7 +86,7 @@ class Lanes:
         return max(0, wait_ms - waited_ms)
 
     async def _move(self, where: Where, topic: Topic, offset: int) -> None:
-        """Move the jobs at the head of a lane. Raises Refusal, Damaged, raft.errors."""
+        """Move the jobs at the head of a lane. Raises Refusal, Corrupt, raft.errors."""
         reader = self._raft_group.reader
         selected = await reader.select(Place(topic, where.place[1]), offset, DEFAULT_BYTES)
         message = await reader.message(selected)

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from quorumlog.storage import sealed_segments
-from quorumlog.storage.errors import CannotOpen, Damaged, OutOfLog, SyncFailed
-from quorumlog.storage.fences import MAX_DAMAGE
+from quorumlog.storage.errors import CannotOpen, Corrupt, OutOfLog, SyncFailed
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, STARTS_SEGMENT
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log, LogOptions
 from quorumlog.storage.manifest import Manifest
+from quorumlog.storage.quarantine import MAX_CORRUPTIONS
 from quorumlog.storage.recovery import LastSegment, Recovery
 from quorumlog.storage.segment_header import SegmentHeader
 from tests.storage.model import (
@@ -28,7 +28,7 @@ from tests.storage.model import (
     open_log,
     row_of,
     same,
-    state_of,
+    snapshot_of,
 )
 from tests.support.simulated_disk import SimulatedDisk
 
@@ -57,15 +57,15 @@ def try_all(disk: SimulatedDisk, frames: list[Frame]) -> bool:
     """Open and read everything: the log serves only correct entries. Return whether it noticed damage."""
     try:
         log = open_log(disk)
-    except (CannotOpen, Damaged):
+    except (CannotOpen, Corrupt):
         return True
-    noticed = bool(log.recovery.fenced or any("slot" in note for note in log.recovery.notes))
+    noticed = bool(log.recovery.quarantined or any("slot" in note for note in log.recovery.notes))
     for frame in frames:
         noticed |= not serves(log, frame)
     for base in (1, 3):
-        noticed |= not serves_view(log, base, frames)
-    base, state = log.load_state()
-    assert state == (state_of(base) if base > 1 else None)
+        noticed |= not serves_offset_index(log, base, frames)
+    base, snapshot = log.load_snapshot()
+    assert snapshot == (snapshot_of(base) if base > 1 else None)
     return noticed or base != 5
 
 
@@ -76,16 +76,16 @@ def serves(log: Log, frame: Frame) -> bool:
         raw, count = log.read_raw(frame.index, 1)
         assert (raw, count) == (same([frame])[0], 1)
         assert log.term_at(frame.index) == frame.term
-    except Damaged as damage:
-        noted = [each.file for each in log.damage]
-        return damage.file not in noted
+    except Corrupt as corruption:
+        noted = [each.file for each in log.corruptions]
+        return corruption.file not in noted
     return True
 
 
-def serves_view(log: Log, base: int, frames: list[Frame]) -> bool:
+def serves_offset_index(log: Log, base: int, frames: list[Frame]) -> bool:
     try:
-        rows = log.open_view(base).rows(TOPIC, 0, base - 1, 10_000, 10)
-    except (Damaged, CannotOpen):
+        rows = log.open_offset_index(base).rows(TOPIC, 0, base - 1, 10_000, 10)
+    except (Corrupt, CannotOpen):
         return False
     assert rows[0] == row_of(frames[base - 1], SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES)
     return len(rows) == 2
@@ -134,7 +134,7 @@ def test_a_bad_index_is_made_again_and_kept() -> None:
     log = open_log(disk)
     assert same([log.read(1), log.read(2)]) == same(frames[:2])
     assert bytes(disk.names[path(1, "index")].cached) == before
-    assert log.damage == []
+    assert log.corruptions == []
 
 
 @pytest.mark.parametrize("fault", ["unlink", "full"])
@@ -192,10 +192,10 @@ def test_a_bad_payload_below_the_watermark_is_fenced_and_what_follows_is_served(
     disk, frames = three_segments()
     disk.flip(path(5, "log"), SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES, 0)
     log = open_log(disk)
-    assert [(each.file, each.position, each.entry) for each in log.recovery.fenced] == [
+    assert [(each.file, each.position, each.entry) for each in log.recovery.quarantined] == [
         (path(5, "log").name, SEGMENT_HEADER_BYTES, 5)
     ]
-    with pytest.raises(Damaged, match="entry 5"):
+    with pytest.raises(Corrupt, match="entry 5"):
         log.read(5)
     assert same([log.read(6)]) == same(frames[5:])
     assert log.last_index == 6
@@ -207,7 +207,7 @@ def test_a_bad_header_below_the_watermark_fences_the_rest_and_nothing_is_cut() -
     disk.flip(path(5, "log"), SEGMENT_HEADER_BYTES, 0)
     before = bytes(disk.names[path(5, "log")].cached)
     log = open_log(disk)
-    assert log.recovery.fenced[0].entry == 5
+    assert log.recovery.quarantined[0].entry == 5
     assert log.last_index == 4
     for refused in (
         lambda: log.append([next_frame(log, b"x")]),
@@ -216,7 +216,7 @@ def test_a_bad_header_below_the_watermark_fences_the_rest_and_nothing_is_cut() -
         lambda: log.ensure_space(10, False),
         lambda: log.drop_before(3),
     ):
-        with pytest.raises(Damaged):
+        with pytest.raises(Corrupt):
             refused()
     log.close()
     assert bytes(disk.names[path(5, "log")].cached) == before
@@ -233,7 +233,7 @@ def test_frames_that_a_state_covers_are_never_cut() -> None:
     crashed = disk.copy()
     # The last segment lost its log file: its state says that there was one.
     crashed.unlink(path(3, "log"))
-    with pytest.raises(Damaged, match=path(3, "log").name):
+    with pytest.raises(Corrupt, match=path(3, "log").name):
         open_log(crashed)
 
 
@@ -250,14 +250,14 @@ def test_a_log_that_ends_before_what_a_state_covers_is_damaged() -> None:
         LogOptions(segment_bytes=SEGMENT_HEADER_BYTES + 1, segment_entries=1)
     )
     assert active.last_index == 2
-    assert "covers entry 9" in str(recovery.fenced[0])
+    assert "covers entry 9" in str(recovery.quarantined[0])
 
 
 def test_both_synced_slots_bad_leaves_the_end_unknown() -> None:
     disk, _ = three_segments()
     disk.flip(path(5, "log"), 1024, 0)
     disk.flip(path(5, "log"), 2048, 0)
-    with pytest.raises(Damaged, match="both sync watermark slots"):
+    with pytest.raises(Corrupt, match="both sync watermark slots"):
         open_log(disk)
 
 
@@ -267,12 +267,12 @@ def test_a_missing_segment_is_noticed_at_opening_and_named() -> None:
     for suffix in ("log", "index", "view", "state"):
         disk.unlink(path(3, suffix))
     log = open_log(disk)
-    assert log.recovery.fenced[0].file == path(3, "log").name
+    assert log.recovery.quarantined[0].file == path(3, "log").name
     assert same([log.read(1), log.read(2), log.read(5)]) == same([frames[0], frames[1], frames[4]])
     for index in (3, 4):
-        with pytest.raises(Damaged):
+        with pytest.raises(Corrupt):
             log.read(index)
-    with pytest.raises(Damaged):
+    with pytest.raises(Corrupt):
         log.append([next_frame(log, b"x")])
 
 
@@ -299,7 +299,7 @@ def test_a_stale_copy_of_a_segment_does_not_continue_the_chain() -> None:
     log = open_log(disk)
     assert serves(log, frames[0])
     assert not serves(log, frames[2])
-    assert log.damage
+    assert log.corruptions
 
 
 @pytest.mark.parametrize("base", [1, 3])
@@ -307,9 +307,9 @@ def test_a_sealed_log_file_that_vanishes_while_open_is_damage(base: int) -> None
     disk, _ = three_segments()
     log = open_log(disk)
     disk.unlink(path(base, "log"))
-    with pytest.raises(Damaged, match="missing"):
+    with pytest.raises(Corrupt, match="missing"):
         log.read(base)
-    assert log.damage
+    assert log.corruptions
 
 
 def test_a_sealed_log_file_that_was_cut_short_is_fenced_as_a_whole() -> None:
@@ -321,9 +321,9 @@ def test_a_sealed_log_file_that_was_cut_short_is_fenced_as_a_whole() -> None:
     log = open_log(disk)
     for each in frames[:2]:
         assert not serves(log, each)
-    with pytest.raises(Damaged, match="quarantined"):
+    with pytest.raises(Corrupt, match="quarantined"):
         log.read_body(1, SEGMENT_HEADER_BYTES, 10)
-    assert [file.name for file in log.fenced] == [path(1, "log").name]
+    assert [file.name for file in log.quarantined] == [path(1, "log").name]
     assert serves(log, frames[2])
 
 
@@ -335,9 +335,9 @@ def test_an_active_segment_that_was_cut_below_its_watermark_is_fenced() -> None:
         inode.resize(size)
         inode.store_all()
         assert try_all(cut.copy(), frames)
-        assert open_log(cut).recovery.fenced
+        assert open_log(cut).recovery.quarantined
     disk.names[path(5, "log")].resize(1000)
-    with pytest.raises(Damaged, match="expected 4096 bytes, got 1000"):
+    with pytest.raises(Corrupt, match="expected 4096 bytes, got 1000"):
         open_log(disk)
 
 
@@ -348,7 +348,7 @@ def test_an_unsynced_frame_with_a_whole_header_and_half_a_payload_is_torn() -> N
     fill(log, 1, 3000)
     disk.names[path(1, "log")].write(bytes(2000), 5000)
     again = open_log(disk.after_kill())
-    assert (again.last_index, again.recovery.fenced) == (0, [])
+    assert (again.last_index, again.recovery.quarantined) == (0, [])
     assert again.recovery.cut_bytes > 0
 
 
@@ -374,7 +374,7 @@ def test_what_only_the_page_cache_has_after_a_failed_fsync_does_not_count() -> N
     disk = disk.after_kill()
     again = open_log(disk)
     assert same(contents(again)) == same(kept)
-    assert (again.recovery.cut_bytes, again.recovery.fenced) == (0, [])
+    assert (again.recovery.cut_bytes, again.recovery.quarantined) == (0, [])
     assert same(contents(open_log(disk.after_power_loss(random.Random(1))))) == same(kept)
 
 
@@ -390,7 +390,7 @@ def test_a_log_whose_disk_cannot_sync_is_not_opened() -> None:
 def test_a_manifest_that_does_not_fit_the_segments_is_damage() -> None:
     disk, _ = three_segments()
     disk.names[GROUP / "manifest"].write(Manifest(1, 2, 0, 0).encode(IDENTITY), 0)
-    assert open_log(disk).recovery.fenced[0].file == "manifest"
+    assert open_log(disk).recovery.quarantined[0].file == "manifest"
 
 
 def test_a_bad_header_leaves_the_segment_before_readable() -> None:
@@ -407,16 +407,16 @@ def test_a_segment_that_follows_another_than_its_header_says_is_reported() -> No
     disk.names[path(3, "log")].write(header.encode(IDENTITY), 0)
     log = open_log(disk)
     assert serves(log, frames[2])
-    assert [each.entry for each in log.damage] == [2]
+    assert [each.entry for each in log.corruptions] == [2]
 
 
 def test_too_many_open_files_is_an_error_of_the_moment() -> None:
     disk, frames = three_segments()
     log = open_log(disk)
     disk.fail("open", errno.EMFILE)
-    with pytest.raises(Damaged, match="temporarily unreadable"):
+    with pytest.raises(Corrupt, match="temporarily unreadable"):
         log.read(1)
-    assert log.damage == []
+    assert log.corruptions == []
     assert serves(log, frames[0])
 
 
@@ -442,15 +442,15 @@ def test_an_index_that_cannot_be_read_is_made_again() -> None:
     log = open_log(disk)
     disk.fail("pread", errno.EIO, name=path(1, "index").name)
     assert same([log.read(1)]) == same(frames[:1])
-    assert not log.damage
+    assert not log.corruptions
 
 
 def test_remembered_damage_is_bounded() -> None:
     log = open_log(SimulatedDisk())
-    for position in range(MAX_DAMAGE + 10):
-        log.report(Damaged("file", position, None, "bad"))
-        log.report(Damaged("file", position, None, "bad"))
-    assert len(log.damage) == MAX_DAMAGE
+    for position in range(MAX_CORRUPTIONS + 10):
+        log.report(Corrupt("file", position, None, "bad"))
+        log.report(Corrupt("file", position, None, "bad"))
+    assert len(log.corruptions) == MAX_CORRUPTIONS
 
 
 def test_a_read_error_is_damage_of_that_place() -> None:
@@ -458,7 +458,7 @@ def test_a_read_error_is_damage_of_that_place() -> None:
     log = open_log(disk)
     for read in (lambda: log.read(5), lambda: log.read_raw(5, 100), lambda: log.read_body(5, 5000, 5)):
         disk.fail("pread", errno.EIO, name=path(5, "log").name)
-        with pytest.raises(Damaged, match="cannot be read"):
+        with pytest.raises(Corrupt, match="cannot be read"):
             read()
     assert same([log.read(5)]) == same([frames[4]])
 
@@ -467,9 +467,9 @@ def test_a_view_that_vanished_is_damage_and_a_lost_one_makes_replay_begin_before
     disk, _ = three_segments()
     log = open_log(disk)
     disk.unlink(path(1, "view"))
-    with pytest.raises(Damaged, match="missing"):
-        log.open_view(1)
-    assert open_log(disk.copy()).load_state() == (1, None)
+    with pytest.raises(Corrupt, match="missing"):
+        log.open_offset_index(1)
+    assert open_log(disk.copy()).load_snapshot() == (1, None)
 
 
 def test_a_truncated_view_or_state_is_damage() -> None:
@@ -480,11 +480,11 @@ def test_a_truncated_view_or_state_is_damage() -> None:
             cut.names[file].resize(size)
             log = open_log(cut)
             if file.suffix == ".view":
-                with pytest.raises(Damaged):
-                    log.open_view(1)
+                with pytest.raises(Corrupt):
+                    log.open_offset_index(1)
             else:
-                assert log.load_state() == (3, state_of(3))
-            assert log.damage
+                assert log.load_snapshot() == (3, snapshot_of(3))
+            assert log.corruptions
 
 
 def test_without_any_usable_state_a_log_that_starts_later_cannot_be_replayed() -> None:
@@ -499,8 +499,8 @@ def test_without_any_usable_state_a_log_that_starts_later_cannot_be_replayed() -
         disk.unlink(path(base, "state"))
     disk.flip(path(2, "state"), 45, 1)
     log = open_log(disk.copy())
-    with pytest.raises(Damaged, match="no usable snapshot"):
-        log.load_state()
+    with pytest.raises(Corrupt, match="no usable snapshot"):
+        log.load_snapshot()
 
 
 def test_dropped_entries_and_unwritten_ones_are_out_of_log() -> None:

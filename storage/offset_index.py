@@ -2,11 +2,11 @@
 
 It has a row for every batch and a row number for every offset, so finding a record always takes two reads at
 computed positions. A row holds all fields of a BatchHeader, so serving a batch only requires reading its
-body. `ActiveView` grows in memory, bounded by the segment. When the segment is sealed, its `to_bytes` becomes
-the file that `SealedView` maps.
+body. `ActiveOffsetIndex` grows in memory, bounded by the segment. When the segment is sealed, its `to_bytes`
+becomes the file that `SealedOffsetIndex` maps.
 
-Both publish an offset only after its row exists. An ActiveView is used by one thread until it is frozen; a
-SealedView may be used by any thread.
+Both publish an offset only after its row exists. An ActiveOffsetIndex is used by one thread until it is
+frozen; a SealedOffsetIndex may be used by any thread.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from typing import NamedTuple, TypeAlias
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.format import (
+    OFFSET_INDEX_DIRECTORY,
+    OFFSET_INDEX_HEADER,
+    OFFSET_INDEX_HEADER_BYTES,
+    OFFSET_INDEX_MAGIC,
+    OFFSET_INDEX_ROW,
+    OFFSET_INDEX_ROW_NUMBER,
+    OFFSET_INDEX_TIMESTAMP,
+    OFFSET_INDEX_WITH_TIMESTAMPS,
+    OFFSET_INDEX_WITHOUT_SNAPSHOT,
     ROW_ENCRYPTED,
     SUM,
     VERSION,
-    VIEW_DIRECTORY,
-    VIEW_HEADER,
-    VIEW_HEADER_BYTES,
-    VIEW_MAGIC,
-    VIEW_ROW,
-    VIEW_ROW_NUMBER,
-    VIEW_TIMESTAMP,
-    VIEW_WITH_TIMESTAMPS,
-    VIEW_WITHOUT_STATE,
 )
 
 PartitionKey: TypeAlias = tuple[int, int]  # topic id, partition
@@ -38,9 +38,9 @@ PartitionKey: TypeAlias = tuple[int, int]  # topic id, partition
 NO_TIMESTAMP = -(2**63)  # the largest timestamp of no records
 ANY_TIMESTAMP = 2**63 - 1  # stands for a largest timestamp that is unknown
 
-_TIMESTAMP_COLUMNS = 3, 4  # of VIEW_ROW, in units of eight bytes
+_TIMESTAMP_COLUMNS = 3, 4  # of OFFSET_INDEX_ROW, in units of eight bytes
 _SCAN_ROWS = 8_192  # their timestamps are scanned in about a millisecond
-_BODY_SIZE_COLUMN = 13  # of VIEW_ROW, in units of four bytes
+_BODY_SIZE_COLUMN = 13  # of OFFSET_INDEX_ROW, in units of four bytes
 _SPAN_ROWS = 128  # a search by timestamp decodes so many rows
 
 
@@ -133,7 +133,7 @@ class Tables:
         self, first_offset: int, rows: bytearray | memoryview, numbers: array[int] | memoryview | None
     ):
         self.first_offset = first_offset
-        self.rows = rows  # VIEW_ROW.size bytes each
+        self.rows = rows  # OFFSET_INDEX_ROW.size bytes each
         # Of rows, by offset less first_offset; unsigned, four bytes each. None: there may be holes.
         self.numbers = numbers
 
@@ -144,11 +144,11 @@ class Tables:
         """
         number = self._number_at(offset)
         self._require_rows(number - 1, number + max_rows)
-        end = min(len(self.rows), (number + max_rows) * VIEW_ROW.size)
+        end = min(len(self.rows), (number + max_rows) * OFFSET_INDEX_ROW.size)
         selected: list[BatchRow] = []
         room = max_bytes
-        for position in range(number * VIEW_ROW.size, end, VIEW_ROW.size):
-            row = BatchRow._make(VIEW_ROW.unpack_from(self.rows, position))
+        for position in range(number * OFFSET_INDEX_ROW.size, end, OFFSET_INDEX_ROW.size):
+            row = BatchRow._make(OFFSET_INDEX_ROW.unpack_from(self.rows, position))
             room -= row.body_size
             if room < 0 and selected:
                 break
@@ -160,7 +160,7 @@ class Tables:
     def spans(self, offset: int) -> list[Span]:
         """Return the first blocks of rows from an offset on, with their largest timestamps."""
         first = self._number_at(offset)
-        end = min(first + _SCAN_ROWS, len(self.rows) // VIEW_ROW.size)
+        end = min(first + _SCAN_ROWS, len(self.rows) // OFFSET_INDEX_ROW.size)
         self._require_rows(first - 1, end)
         spans = []
         for number in range(first, end, _SPAN_ROWS):
@@ -172,38 +172,38 @@ class Tables:
 
     def largest_ms(self) -> int:
         """Return the largest timestamp in the rows. It works in steps, so that other threads can run."""
-        steps = range(0, len(self.rows) // VIEW_ROW.size, _SCAN_ROWS)
+        steps = range(0, len(self.rows) // OFFSET_INDEX_ROW.size, _SCAN_ROWS)
         return max((self._largest_ms(each, each + _SCAN_ROWS) for each in steps), default=NO_TIMESTAMP)
 
     def _largest_ms(self, first: int, end: int) -> int:
-        fields = memoryview(self.rows)[first * VIEW_ROW.size : end * VIEW_ROW.size].cast("q")
-        return max(max(fields[column :: VIEW_ROW.size // 8]) for column in _TIMESTAMP_COLUMNS)
+        fields = memoryview(self.rows)[first * OFFSET_INDEX_ROW.size : end * OFFSET_INDEX_ROW.size].cast("q")
+        return max(max(fields[column :: OFFSET_INDEX_ROW.size // 8]) for column in _TIMESTAMP_COLUMNS)
 
     def _number_at(self, offset: int) -> int:
         if self.numbers is None:
-            return bisect_right(range(len(self.rows) // VIEW_ROW.size), offset, key=self._end)
+            return bisect_right(range(len(self.rows) // OFFSET_INDEX_ROW.size), offset, key=self._end)
         return self.numbers[offset - self.first_offset]
 
     def _require_rows(self, first: int, last: int) -> None:
         """Make sure that using these rows causes no page fault."""
 
     def _confirm(self, first: int, last: int) -> None:
-        """Raise Damaged if one of these rows has changed. Rows in memory do not."""
+        """Raise Corrupt if one of these rows has changed. Rows in memory do not."""
 
     def row(self, number: int) -> BatchRow:
         """Return a row by its number."""
-        return BatchRow._make(VIEW_ROW.unpack_from(self.rows, number * VIEW_ROW.size))
+        return BatchRow._make(OFFSET_INDEX_ROW.unpack_from(self.rows, number * OFFSET_INDEX_ROW.size))
 
     def _end(self, number: int) -> int:
         return self.row(number).next_offset
 
     def body_bytes(self) -> int:
         """Return the size of all bodies."""
-        return sum(memoryview(self.rows).cast("I")[_BODY_SIZE_COLUMN :: VIEW_ROW.size // 4])
+        return sum(memoryview(self.rows).cast("I")[_BODY_SIZE_COLUMN :: OFFSET_INDEX_ROW.size // 4])
 
     def at_time(self, append_time_ms: int) -> BatchRow | None:
         """Return the first row appended at that time or later: append times never fall."""
-        low, high = 0, len(self.rows) // VIEW_ROW.size
+        low, high = 0, len(self.rows) // OFFSET_INDEX_ROW.size
         if not high or self.row(high - 1).append_time_ms < append_time_ms:
             low = high
         while low < high:
@@ -212,13 +212,13 @@ class Tables:
                 low = middle + 1
             else:
                 high = middle
-        row = self.row(low) if low * VIEW_ROW.size < len(self.rows) else None
+        row = self.row(low) if low * OFFSET_INDEX_ROW.size < len(self.rows) else None
         self._require_rows(low - 1, low)
         self._confirm(low - 1, low)
         return row
 
 
-class ActiveView:
+class ActiveOffsetIndex:
     """The offset index of a segment that is still being applied.
 
     - A partition's rows are contiguous: each begins at the offset where the previous one ends.
@@ -233,14 +233,14 @@ class ActiveView:
         self._next_offsets: dict[PartitionKey, int] = {}
         self._tables: dict[PartitionKey, Tables] = {}  # made when a partition gets its first row
         self._is_empty = True
-        self.is_before_state = True  # the next segment begins with one
+        self.is_before_snapshot = True  # the next segment begins with one
         self.has_timestamps = False  # in its file
 
-    def following(self, base: int) -> ActiveView:
+    def following(self, base: int) -> ActiveOffsetIndex:
         """Return the empty view of the segment after this one, which begins at `base`."""
-        view = ActiveView(base)
-        view._next_offsets = self._next_offsets.copy()
-        return view
+        offset_index = ActiveOffsetIndex(base)
+        offset_index._next_offsets = self._next_offsets.copy()
+        return offset_index
 
     def ensure(self, topic_id: int, partition: int, next_offset: int = 0) -> None:
         """Add a partition that begins at `next_offset`, unless it is known."""
@@ -261,9 +261,9 @@ class ActiveView:
         tables = self._tables.get(key)
         if tables is None:
             tables = self._tables[key] = Tables(row.base_offset, bytearray(), array("I"))
-        number = len(tables.rows) // VIEW_ROW.size
-        tables.rows += VIEW_ROW.pack(*row)  # type: ignore[operator]
-        tables.numbers.frombytes(VIEW_ROW_NUMBER.pack(number) * row.span)  # type: ignore[union-attr]
+        number = len(tables.rows) // OFFSET_INDEX_ROW.size
+        tables.rows += OFFSET_INDEX_ROW.pack(*row)  # type: ignore[operator]
+        tables.numbers.frombytes(OFFSET_INDEX_ROW_NUMBER.pack(number) * row.span)  # type: ignore[union-attr]
         self._next_offsets[key] = row.base_offset + row.span
         if self._is_empty:
             self._is_empty = False
@@ -313,23 +313,23 @@ class ActiveView:
     def to_bytes(self, next_base: int) -> bytes:
         """Return the bytes of the file; `next_base` is the base of the segment that follows."""
         parts = [(key, self._next_offsets[key], self._tables.get(key)) for key in sorted(self._next_offsets)]
-        flags = 0 if self.is_before_state else VIEW_WITHOUT_STATE
-        flags |= VIEW_WITH_TIMESTAMPS if self.has_timestamps else 0
+        flags = 0 if self.is_before_snapshot else OFFSET_INDEX_WITHOUT_SNAPSHOT
+        flags |= OFFSET_INDEX_WITH_TIMESTAMPS if self.has_timestamps else 0
         times = self.first_append_time_ms, self.last_append_time_ms
-        return encode_view((self.base, next_base), times, flags, parts)
+        return encode_offset_index((self.base, next_base), times, flags, parts)
 
 
-def as_of_first_release(view: bytes) -> bytes:
+def as_of_first_release(offset_index: bytes) -> bytes:
     """Return a view's file as the first release wrote it: without flags, and without the sizes of bodies."""
-    magic, version, _, *middle, count, _, last = VIEW_HEADER.unpack_from(view)
-    end = VIEW_HEADER_BYTES + VIEW_DIRECTORY.size * count
-    entries = VIEW_DIRECTORY.iter_unpack(view[VIEW_HEADER_BYTES:end])
-    directory = b"".join(VIEW_DIRECTORY.pack(*entry[:-1], 0) for entry in entries)
-    header = VIEW_HEADER.pack(magic, version, 0, *middle, count, crc32c(directory), last)
-    return b"".join((header, SUM.pack(masked(crc32c(header))), directory, view[end:]))
+    magic, version, _, *middle, count, _, last = OFFSET_INDEX_HEADER.unpack_from(offset_index)
+    end = OFFSET_INDEX_HEADER_BYTES + OFFSET_INDEX_DIRECTORY.size * count
+    entries = OFFSET_INDEX_DIRECTORY.iter_unpack(offset_index[OFFSET_INDEX_HEADER_BYTES:end])
+    directory = b"".join(OFFSET_INDEX_DIRECTORY.pack(*entry[:-1], 0) for entry in entries)
+    header = OFFSET_INDEX_HEADER.pack(magic, version, 0, *middle, count, crc32c(directory), last)
+    return b"".join((header, SUM.pack(masked(crc32c(header))), directory, offset_index[end:]))
 
 
-def encode_view(
+def encode_offset_index(
     bases: tuple[int, int],
     times: tuple[int, int],
     flags: int,
@@ -341,8 +341,10 @@ def encode_view(
     partition, ascending, with its next offset, and its tables if it has rows.
     """
     largest = (tables.largest_ms() if tables else NO_TIMESTAMP for _, _, tables in parts)
-    timestamps = b"".join(map(VIEW_TIMESTAMP.pack, largest)) if flags & VIEW_WITH_TIMESTAMPS else b""
-    position = VIEW_HEADER_BYTES + VIEW_DIRECTORY.size * len(parts) + len(timestamps)
+    timestamps = (
+        b"".join(map(OFFSET_INDEX_TIMESTAMP.pack, largest)) if flags & OFFSET_INDEX_WITH_TIMESTAMPS else b""
+    )
+    position = OFFSET_INDEX_HEADER_BYTES + OFFSET_INDEX_DIRECTORY.size * len(parts) + len(timestamps)
     directory = []
     pieces: list[bytes] = []
     for key, next_offset, tables in parts:
@@ -350,9 +352,9 @@ def encode_view(
         if tables and tables.numbers is not None:
             piece += tables.numbers.tobytes()
         directory.append(
-            VIEW_DIRECTORY.pack(
+            OFFSET_INDEX_DIRECTORY.pack(
                 *key,
-                len(tables.rows) // VIEW_ROW.size if tables else 0,
+                len(tables.rows) // OFFSET_INDEX_ROW.size if tables else 0,
                 tables.first_offset if tables else next_offset,
                 next_offset,
                 position,
@@ -363,11 +365,11 @@ def encode_view(
         pieces.append(piece)
         position += len(piece)
     directory_bytes = b"".join(directory)
-    header = VIEW_HEADER.pack(
-        VIEW_MAGIC,
+    header = OFFSET_INDEX_HEADER.pack(
+        OFFSET_INDEX_MAGIC,
         VERSION,
         flags,
-        VIEW_HEADER_BYTES,
+        OFFSET_INDEX_HEADER_BYTES,
         *bases,
         *times,
         position,

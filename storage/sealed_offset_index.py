@@ -1,4 +1,4 @@
-"""SealedView: reads and verifies an offset index in a memory-mapped file."""
+"""SealedOffsetIndex: reads and verifies an offset index in a memory-mapped file."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from quorumlog.proto.checksum import Buffer, crc32c, masked
-from quorumlog.storage.errors import Damaged, UnknownVersion
+from quorumlog.storage.errors import Corrupt, UnknownVersion
 from quorumlog.storage.files import File, read_exactly
 from quorumlog.storage.format import (
+    OFFSET_INDEX_DIRECTORY,
+    OFFSET_INDEX_HEADER,
+    OFFSET_INDEX_HEADER_BYTES,
+    OFFSET_INDEX_MAGIC,
+    OFFSET_INDEX_ROW,
+    OFFSET_INDEX_ROW_NUMBER,
+    OFFSET_INDEX_TIMESTAMP,
+    OFFSET_INDEX_WITH_HOLES,
+    OFFSET_INDEX_WITH_TIMESTAMPS,
+    OFFSET_INDEX_WITHOUT_SNAPSHOT,
     SUM,
     VERSION,
-    VIEW_DIRECTORY,
-    VIEW_HEADER,
-    VIEW_HEADER_BYTES,
-    VIEW_MAGIC,
-    VIEW_ROW,
-    VIEW_ROW_NUMBER,
-    VIEW_TIMESTAMP,
-    VIEW_WITH_HOLES,
-    VIEW_WITH_TIMESTAMPS,
-    VIEW_WITHOUT_STATE,
 )
 from quorumlog.storage.loader import Loader
-from quorumlog.storage.view import ANY_TIMESTAMP, BatchRow, PartitionKey, Span, Tables
+from quorumlog.storage.offset_index import ANY_TIMESTAMP, BatchRow, PartitionKey, Span, Tables
 
 _BLOCK_ROWS = 128  # of a mapped file, that share a checksum in memory
-_BLOCK_BYTES = _BLOCK_ROWS * VIEW_ROW.size
+_BLOCK_BYTES = _BLOCK_ROWS * OFFSET_INDEX_ROW.size
 _INLINE_BYTES = 128 << 10  # a larger read is worth a change of threads, even from the page cache
 
 _Answer = TypeVar("_Answer")
@@ -57,13 +57,13 @@ class _MappedTables(Tables):
         self._read = read
 
     def row(self, number: int) -> BatchRow:
-        self._read(self._place[1] + number * VIEW_ROW.size, VIEW_ROW.size)
+        self._read(self._place[1] + number * OFFSET_INDEX_ROW.size, OFFSET_INDEX_ROW.size)
         return super().row(number)
 
     def _number_at(self, offset: int) -> int:
         if self.numbers is not None:
-            position = len(self.rows) + (offset - self.first_offset) * VIEW_ROW_NUMBER.size
-            self._read(self._place[1] + position, VIEW_ROW_NUMBER.size)
+            position = len(self.rows) + (offset - self.first_offset) * OFFSET_INDEX_ROW_NUMBER.size
+            self._read(self._place[1] + position, OFFSET_INDEX_ROW_NUMBER.size)
         return super()._number_at(offset)
 
     def _require_rows(self, first: int, last: int) -> None:
@@ -78,7 +78,7 @@ class _MappedTables(Tables):
             _require(actual == self._sums[block], *self._place, "tables: changed since they were verified")
 
 
-class ViewHeader(NamedTuple):
+class OffsetIndexHeader(NamedTuple):
     """The header of an offset index file."""
 
     base: int
@@ -91,16 +91,23 @@ class ViewHeader(NamedTuple):
     flags: int
 
     @classmethod
-    def decode(cls, data: Buffer, size: int, name: str) -> ViewHeader:
-        """Read the first bytes of a file of that name and size. Raises Damaged or UnknownVersion."""
+    def decode(cls, data: Buffer, size: int, name: str) -> OffsetIndexHeader:
+        """Read the first bytes of a file of that name and size. Raises Corrupt or UnknownVersion."""
         found = min(size, len(data))
-        _require(found >= VIEW_HEADER_BYTES, name, 0, f"size: at least {VIEW_HEADER_BYTES}, got {found}")
-        magic, version, flags, _, base, next_base, first, last, stated, count, crc, times_crc = (
-            VIEW_HEADER.unpack_from(data)
+        _require(
+            found >= OFFSET_INDEX_HEADER_BYTES,
+            name,
+            0,
+            f"size: at least {OFFSET_INDEX_HEADER_BYTES}, got {found}",
         )
-        _require(magic == VIEW_MAGIC, name, 0, f"magic: expected {VIEW_MAGIC!r}, got {magic!r}")
-        (header_sum,) = SUM.unpack_from(data, VIEW_HEADER.size)
-        actual = masked(crc32c(data[: VIEW_HEADER.size]))
+        magic, version, flags, _, base, next_base, first, last, stated, count, crc, times_crc = (
+            OFFSET_INDEX_HEADER.unpack_from(data)
+        )
+        _require(
+            magic == OFFSET_INDEX_MAGIC, name, 0, f"magic: expected {OFFSET_INDEX_MAGIC!r}, got {magic!r}"
+        )
+        (header_sum,) = SUM.unpack_from(data, OFFSET_INDEX_HEADER.size)
+        actual = masked(crc32c(data[: OFFSET_INDEX_HEADER.size]))
         _require(
             header_sum == actual, name, 0, f"header crc: expected {header_sum:#010x}, got {actual:#010x}"
         )
@@ -112,25 +119,25 @@ class ViewHeader(NamedTuple):
     @property
     def directory_bytes(self) -> int:
         """The size of the directory and of the timestamps after it."""
-        timestamp_bytes = VIEW_TIMESTAMP.size if self.flags & VIEW_WITH_TIMESTAMPS else 0
-        return self.partitions * (VIEW_DIRECTORY.size + timestamp_bytes)
+        timestamp_bytes = OFFSET_INDEX_TIMESTAMP.size if self.flags & OFFSET_INDEX_WITH_TIMESTAMPS else 0
+        return self.partitions * (OFFSET_INDEX_DIRECTORY.size + timestamp_bytes)
 
     def split_directory(self, data: bytes, name: str) -> tuple[bytes, bytes]:
-        """Check those bytes, and return the directory and the timestamps. Raises Damaged."""
-        size = self.partitions * VIEW_DIRECTORY.size
+        """Check those bytes, and return the directory and the timestamps. Raises Corrupt."""
+        size = self.partitions * OFFSET_INDEX_DIRECTORY.size
         parts = data[:size], data[size:]
         for crc, actual in zip((self.directory_crc, self.timestamps_crc), map(crc32c, parts), strict=True):
             reason = f"directory crc: expected {crc:#010x}, got {actual:#010x}"
-            _require(crc == actual, name, VIEW_HEADER_BYTES, reason)
+            _require(crc == actual, name, OFFSET_INDEX_HEADER_BYTES, reason)
         return parts
 
 
 def _require(holds: bool, name: str, position: int, reason: str) -> None:
     if not holds:
-        raise Damaged(name, position, None, reason)
+        raise Corrupt(name, position, None, reason)
 
 
-class SealedView:
+class SealedOffsetIndex:
     """The memory-mapped offset index of a sealed segment. Checksums are verified before content is used.
 
     The header and directory are verified on open and kept in memory, because retention uses them to decide
@@ -141,10 +148,10 @@ class SealedView:
         self,
         data: memoryview,
         name: str,
-        report: Callable[[Damaged], None] | None = None,
+        report: Callable[[Corrupt], None] | None = None,
         mapped_from: tuple[File, int] | None = None,
     ) -> None:
-        """Read the file's bytes; `name` is its name. Raises Damaged or UnknownVersion.
+        """Read the file's bytes; `name` is its name. Raises Corrupt or UnknownVersion.
 
         `report` gets damage that is found later. `mapped_from`: the file and position of `data`.
         """
@@ -160,15 +167,17 @@ class SealedView:
 
     def _read_header(self) -> None:
         size = len(self._data)
-        header = ViewHeader.decode(self._read(0, min(size, VIEW_HEADER_BYTES)), size, self._name)
-        end = VIEW_HEADER_BYTES + header.directory_bytes
+        header = OffsetIndexHeader.decode(
+            self._read(0, min(size, OFFSET_INDEX_HEADER_BYTES)), size, self._name
+        )
+        end = OFFSET_INDEX_HEADER_BYTES + header.directory_bytes
         _require(
             end <= size,
             self._name,
-            VIEW_HEADER_BYTES,
+            OFFSET_INDEX_HEADER_BYTES,
             f"directory: ends at position {end}, beyond the file size {size}",
         )
-        data = self._read(VIEW_HEADER_BYTES, header.directory_bytes)
+        data = self._read(OFFSET_INDEX_HEADER_BYTES, header.directory_bytes)
         self._directory, timestamps = header.split_directory(data, self._name)
         self._largest_ms = memoryview(timestamps).cast("q")
         self.base = header.base
@@ -176,8 +185,8 @@ class SealedView:
         self.first_append_time_ms = header.first_append_time_ms
         self.last_append_time_ms = header.last_append_time_ms
         self.partition_count = header.partitions
-        self.is_before_state = not header.flags & VIEW_WITHOUT_STATE
-        self._has_holes = bool(header.flags & VIEW_WITH_HOLES)
+        self.is_before_snapshot = not header.flags & OFFSET_INDEX_WITHOUT_SNAPSHOT
+        self._has_holes = bool(header.flags & OFFSET_INDEX_WITH_HOLES)
 
     @property
     def size_bytes(self) -> int:
@@ -191,12 +200,12 @@ class SealedView:
             yield (topic_id, partition), next_offset
 
     def ends(self) -> Iterator[tuple[PartitionKey, int, int]]:
-        """Yield each partition with records here, the offset after them, and their size. Raises Damaged."""
+        """Yield each partition with records here, the offset after them, and their size. Raises Corrupt."""
         return (each[:3] for each in self.extents())
 
     def extents(self) -> Iterator[tuple[PartitionKey, int, int, int]]:
         """As `ends`, with an upper bound of the timestamps in the partition's rows."""
-        for slot, entry in enumerate(VIEW_DIRECTORY.iter_unpack(self._directory)):
+        for slot, entry in enumerate(OFFSET_INDEX_DIRECTORY.iter_unpack(self._directory)):
             if entry[2]:
                 largest_ms = self._largest_ms[slot] if self._largest_ms else ANY_TIMESTAMP
                 yield entry[:2], entry[4], entry[7] or self._ask(slot, Tables.body_bytes), largest_ms
@@ -216,7 +225,7 @@ class SealedView:
     ) -> list[BatchRow]:
         """Return the batches from the one that holds `offset` on; none if it is not in this view.
 
-        `max_bytes` limits the bodies together, but at least one batch is returned. Raises Damaged.
+        `max_bytes` limits the bodies together, but at least one batch is returned. Raises Corrupt.
         """
         slot = self._find(topic_id, partition)
         if slot is None:
@@ -231,21 +240,21 @@ class SealedView:
     ) -> list[BatchRow]:
         found = tables.select(offset, max_bytes, max_rows)
         if not self._has_holes and not (found and found[0].base_offset <= offset < found[0].next_offset):
-            raise Damaged(self._name, position, None, f"tables: no row for offset {offset}")
+            raise Corrupt(self._name, position, None, f"tables: no row for offset {offset}")
         return found
 
     def spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """See Tables.spans. The offset must be in this view. Raises Damaged."""
+        """See Tables.spans. The offset must be in this view. Raises Corrupt."""
         slot = self._find(topic_id, partition)
         return [] if slot is None else self._ask(slot, Tables.spans, offset)
 
     def row_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> BatchRow | None:
-        """Return the first batch appended at that time or later. Raises Damaged."""
+        """Return the first batch appended at that time or later. Raises Corrupt."""
         slot = self._find(topic_id, partition)
         return None if slot is None else self._ask(slot, Tables.at_time, append_time_ms)
 
     def body_bytes(self, topic_id: int, partition: int) -> int:
-        """Return the size of the partition's bodies in this segment. Raises Damaged."""
+        """Return the size of the partition's bodies in this segment. Raises Corrupt."""
         slot = self._find(topic_id, partition)
         if slot is None:
             return 0
@@ -253,7 +262,7 @@ class SealedView:
 
     def _entry(self, slot: int) -> tuple[int, int, int, int, int, int, int, int]:
         """Topic id, partition, rows, first and next offset, position and crc of the tables, body bytes."""
-        return VIEW_DIRECTORY.unpack_from(self._directory, slot * VIEW_DIRECTORY.size)
+        return OFFSET_INDEX_DIRECTORY.unpack_from(self._directory, slot * OFFSET_INDEX_DIRECTORY.size)
 
     def _find(self, topic_id: int, partition: int) -> int | None:
         low, high = 0, self.partition_count
@@ -288,9 +297,9 @@ class SealedView:
                 self._tables[slot] = self._verified_tables(slot, read)
             place = self._name, self._entry(slot)[5]
             return question(_MappedTables(*self._tables[slot], place, read), *arguments)
-        except Damaged as damage:
+        except Corrupt as corruption:
             if self._report is not None:
-                self._report(damage)
+                self._report(corruption)
             raise
 
     def _read(self, position: int, size: int) -> bytes:
@@ -310,10 +319,10 @@ class SealedView:
 
     def _verified_tables(self, slot: int, read: Callable[[int, int], bytes]) -> tuple[Tables, array[int]]:
         _, _, count, first_offset, next_offset, position, crc, _ = self._entry(slot)
-        rows_end = position + count * VIEW_ROW.size
+        rows_end = position + count * OFFSET_INDEX_ROW.size
         end = rows_end
         if not self._has_holes:
-            end += (next_offset - first_offset) * VIEW_ROW_NUMBER.size
+            end += (next_offset - first_offset) * OFFSET_INDEX_ROW_NUMBER.size
         size = len(self._data)
         fits = position <= rows_end <= end <= size
         _require(

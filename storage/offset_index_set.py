@@ -1,4 +1,4 @@
-"""ViewSet: finds a batch by offset, across the offset indexes of all segments.
+"""OffsetIndexSet: finds a batch by offset, across the offset indexes of all segments.
 
 Older records of some topics are read from the archive, even if their segments still exist.
 
@@ -21,20 +21,27 @@ from quorumlog.storage.archive.archive import Archive
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.catalogue.extents import Extents
 from quorumlog.storage.catalogue.segments import SegmentCatalogue
-from quorumlog.storage.errors import Damaged, NotHere
+from quorumlog.storage.errors import Corrupt, NotHere
 from quorumlog.storage.loader import Cold
+from quorumlog.storage.offset_index import (
+    ANY_TIMESTAMP,
+    NO_TIMESTAMP,
+    ActiveOffsetIndex,
+    BatchRow,
+    PartitionKey,
+    Span,
+)
 from quorumlog.storage.rewinds import Rewinds, rewound, rewound_ms
-from quorumlog.storage.sealed_view import SealedView
-from quorumlog.storage.view import ANY_TIMESTAMP, NO_TIMESTAMP, ActiveView, BatchRow, PartitionKey, Span
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
-OPEN_VIEWS = 64  # maps that are kept, for consumers that lag
+OPEN_OFFSET_INDEXES = 64  # maps that are kept, for consumers that lag
 _READS_MAX = 16  # a selection ends after so many waits for the disk: about 8 cold views
 
 # What holds the batch: a segment, by its base, or an archive file.
 Located: TypeAlias = tuple[int | BatchFile, BatchRow]
 
 
-class ViewSource(Protocol):
+class OffsetIndexSource(Protocol):
     """The provider of sealed offset indexes, implemented by Log."""
 
     @property
@@ -45,36 +52,38 @@ class ViewSource(Protocol):
     def archive(self) -> Archive:
         """The older records of some topics."""
 
-    def open_view(self, base: int) -> SealedView:
-        """Map a sealed segment's view. Raises Damaged."""
+    def open_offset_index(self, base: int) -> SealedOffsetIndex:
+        """Map a sealed segment's view. Raises Corrupt."""
 
 
 @checked
-class ViewSet:
+class OffsetIndexSet:
     """All applied entries, readable by offset. Used by one thread.
 
     - The newest segments have their offset indexes in memory; all earlier ones have them on disk.
     - A partition's offsets increase from segment to segment without gaps.
-    - At most OPEN_VIEWS files are mapped.
+    - At most OPEN_OFFSET_INDEXES files are mapped.
     """
 
-    def __init__(self, source: ViewSource) -> None:
+    def __init__(self, source: OffsetIndexSource) -> None:
         self.rewinds: Rewinds = ()  # the state machine's
         self._source = source
-        self._in_memory: dict[int, ActiveView] = {}  # by base, ascending; the last one is the active
-        self._open: OrderedDict[int, SealedView] = OrderedDict()
+        self._in_memory: dict[int, ActiveOffsetIndex] = {}  # by base, ascending; the last one is the active
+        self._open: OrderedDict[int, SealedOffsetIndex] = OrderedDict()
         self._repairs = 0  # part of a read's key: a view that was opened before its repair is not kept
         self.loader = source.archive.loader
-        self.catalogue = SegmentCatalogue(source.open_view, self.loader)
+        self.catalogue = SegmentCatalogue(source.open_offset_index, self.loader)
 
     def _check(self) -> None:
         bases = list(self._in_memory)
         assert bases == sorted(bases), f"views in memory: {bases}"
-        assert len(self._open) <= OPEN_VIEWS
-        for before, view in pairwise(self._in_memory.values()):
+        assert len(self._open) <= OPEN_OFFSET_INDEXES
+        for before, offset_index in pairwise(self._in_memory.values()):
             for key, end in islice(before.partitions(), 3):  # a few: this runs after every read
-                begins = view.first_offset(*key)
-                assert begins in (None, end), f"{key}: segment {view.base} begins at {begins}, not {end}"
+                begins = offset_index.first_offset(*key)
+                assert begins in (None, end), (
+                    f"{key}: segment {offset_index.base} begins at {begins}, not {end}"
+                )
 
     @property
     def archive(self) -> Archive:
@@ -82,7 +91,7 @@ class ViewSet:
         return self._source.archive
 
     @property
-    def active(self) -> ActiveView:
+    def active(self) -> ActiveOffsetIndex:
         """The view of the segment that is being applied."""
         return next(reversed(self._in_memory.values()))
 
@@ -92,15 +101,15 @@ class ViewSet:
         self._open.clear()
         self.catalogue.clear()
 
-    def begin(self, view: ActiveView) -> None:
-        """Make `view` the active one; the one before stays readable until `sealed`.
+    def begin(self, offset_index: ActiveOffsetIndex) -> None:
+        """Make `offset_index` the active one; the one before stays readable until `sealed`.
 
         If its base is not above that of the active one, it replaces all views in memory: a new start.
         """
-        if self._in_memory and view.base <= self.active.base:
+        if self._in_memory and offset_index.base <= self.active.base:
             self._in_memory.clear()
             self.catalogue.clear()
-        self._in_memory[view.base] = view
+        self._in_memory[offset_index.base] = offset_index
 
     def sealed(self, base: int) -> None:
         """The file of segment `base` is durable, and so are those before: forget its view in memory."""
@@ -125,21 +134,21 @@ class ViewSet:
         self.catalogue.load(self._source.bases, self._sealed_count(), lambda: False)
 
     def offset_at_segment(self, topic_id: int, partition: int, base: int) -> int:
-        """Return where a partition continues in the segments from `base` on. Raises Damaged."""
+        """Return where a partition continues in the segments from `base` on. Raises Corrupt."""
         bases = self._source.bases
         if (number := bisect_left(bases, base)) < self._sealed_count():
-            return self._view(bases[number]).first_offset(topic_id, partition) or 0
-        view = self._in_memory[min(each for each in self._in_memory if each >= base)]
-        return view.first_offset(topic_id, partition) or 0
+            return self._offset_index(bases[number]).first_offset(topic_id, partition) or 0
+        offset_index = self._in_memory[min(each for each in self._in_memory if each >= base)]
+        return offset_index.first_offset(topic_id, partition) or 0
 
     def earliest_offset(self, topic_id: int, partition: int) -> int:
-        """Return the first offset whose bytes are kept here. Raises Damaged, NotHere."""
+        """Return the first offset whose bytes are kept here. Raises Corrupt, NotHere."""
         if self._archive_end(topic_id, partition):
             return 0  # what the archive lacks is gone everywhere
         return self.first_logged_offset(topic_id, partition)
 
     def first_logged_offset(self, topic_id: int, partition: int) -> int:
-        """Return where a partition begins in the oldest segment that is here. Raises Damaged."""
+        """Return where a partition begins in the oldest segment that is here. Raises Corrupt."""
         return self.offset_at_segment(topic_id, partition, 0)
 
     def next_offset(self, topic_id: int, partition: int) -> int | None:
@@ -160,7 +169,7 @@ class ViewSet:
         Where records were taken out, they begin after `offset`, or there are none up to the end.
 
         `max_bytes` limits the bodies together, but at least one batch is returned; those that begin at
-        `end_offset` or after are left out. Raises Damaged, NotHere.
+        `end_offset` or after are left out. Raises Corrupt, NotHere.
         """
         located = self._stored_rows((topic_id, partition), offset, max_bytes, max_rows, end_offset)
         return [(place, rewound(self.rewinds, row)) for place, row in located] if self.rewinds else located
@@ -178,10 +187,13 @@ class ViewSet:
         room = max_bytes
         while len(located) < max_rows:
             try:
-                view = self._segment_at(key, offset)
-                if view is None:
+                offset_index = self._segment_at(key, offset)
+                if offset_index is None:
                     break
-                base, rows = view.base, view.rows(topic_id, partition, offset, room, max_rows - len(located))
+                base, rows = (
+                    offset_index.base,
+                    offset_index.rows(topic_id, partition, offset, room, max_rows - len(located)),
+                )
             except Cold:
                 if located and self.loader.reads >= _READS_MAX:
                     break
@@ -227,7 +239,7 @@ class ViewSet:
         archive = self._source.archive
         try:
             return archive.end(topic_id, partition)
-        except (Damaged, NotHere):
+        except (Corrupt, NotHere):
             archived = archive.topics[topic_id]
             compacted = archived.progress.ends[partition : partition + 1] if archived.progress else ()
             return max((self.offset_at_segment(topic_id, partition, archived.next_base), *compacted))
@@ -235,7 +247,7 @@ class ViewSet:
     # Sizes count body bytes by whole files: an extent is retained until the start offset has passed it.
 
     def sizes(self, topic_id: int, partition: int, start: int) -> tuple[int, int]:
-        """Return a partition's retained bytes, and the others that are on disk. Raises Damaged, NotHere."""
+        """Return a partition's retained bytes, and the others that are on disk. Raises Corrupt, NotHere."""
         self._require_all(topic_id)
         tiers = self._tiers((topic_id, partition), start)
         retained = sum(extents.size_from(first) for extents, first in tiers)
@@ -257,16 +269,18 @@ class ViewSet:
     ) -> tuple[int, int] | None:
         """Return base offset and append time of the first batch from `start` on with at least that time.
 
-        Raises Damaged, NotHere.
+        Raises Corrupt, NotHere.
         """
         key, offset = (topic_id, partition), start
-        while view := self._view_at(key, offset := self._skip_older(key, offset, append_time_ms)):
-            row = view.row_at_time(topic_id, partition, append_time_ms)
+        while offset_index := self._offset_index_at(
+            key, offset := self._skip_older(key, offset, append_time_ms)
+        ):
+            row = offset_index.row_at_time(topic_id, partition, append_time_ms)
             if row is not None and row.next_offset <= offset:
-                row = next(iter(view.rows(topic_id, partition, offset, 0, 1)), None)
+                row = next(iter(offset_index.rows(topic_id, partition, offset, 0, 1)), None)
             if row is not None and (time_ms := rewound(self.rewinds, row).append_time_ms) >= append_time_ms:
                 return row.base_offset, time_ms
-            offset = view.next_offset(topic_id, partition) or 0
+            offset = offset_index.next_offset(topic_id, partition) or 0
         return None
 
     def _skip_older(self, key: PartitionKey, offset: int, time_ms: int) -> int:
@@ -295,12 +309,12 @@ class ViewSet:
             yield from extents.spans(first, timestamp_ms)
 
     def block_spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """Return the next blocks of rows from an offset on; none at the end. Raises Damaged, NotHere."""
+        """Return the next blocks of rows from an offset on; none at the end. Raises Corrupt, NotHere."""
         key = topic_id, partition
-        if (view := self._view_at(key, offset)) is None:
+        if (offset_index := self._offset_index_at(key, offset)) is None:
             return []
-        spans = view.spans(*key, max(offset, view.first_offset(*key) or 0))
-        return spans or [Span(NO_TIMESTAMP, offset, view.next_offset(*key) or 0)]
+        spans = offset_index.spans(*key, max(offset, offset_index.first_offset(*key) or 0))
+        return spans or [Span(NO_TIMESTAMP, offset, offset_index.next_offset(*key) or 0)]
 
     def refine(self, topic_id: int, partition: int, start: int, span: Span) -> None:
         """Remember the result of scanning a file's span: older files do not store their largest timestamp."""
@@ -313,24 +327,24 @@ class ViewSet:
         archived, logged, in_memory = Extents(), self._logged(key, 0), Extents()
         if key[0] in self.archive.topics:
             archived, _ = self.archive.files_of(key[0]).partition(key[1])
-        for base, view in self._in_memory.items():
-            if (end := view.next_offset(*key)) and end != view.first_offset(*key):
-                in_memory.append(base, end, view.body_bytes(*key) if with_sizes else 0, ANY_TIMESTAMP)
+        for base, offset_index in self._in_memory.items():
+            if (end := offset_index.next_offset(*key)) and end != offset_index.first_offset(*key):
+                in_memory.append(base, end, offset_index.body_bytes(*key) if with_sizes else 0, ANY_TIMESTAMP)
         logged_from = max(offset, self._archive_end(*key), *archived.ends[-1:])
         sealed_end = next(iter(self._in_memory.values())).first_offset(*key) or 0
         return [(archived, offset), (logged, logged_from), (in_memory, max(logged_from, sealed_end))]
 
     def _require_all(self, topic_id: int) -> None:
-        """Raise Damaged or NotHere if the catalogue lacks a file that may have records of the topic."""
+        """Raise Corrupt or NotHere if the catalogue lacks a file that may have records of the topic."""
         self.load_catalogue()
         if (archived := self.archive.topics.get(topic_id)) is not None:
             self.archive.require_all(topic_id)
         self._require_segments(archived.next_base if archived else 0, self.active.base)
 
     def _require_segments(self, first_base: int, end_base: int) -> None:
-        for base, damage in self.catalogue.holes.items():
+        for base, corruption in self.catalogue.holes.items():
             if first_base <= base < end_base:
-                raise Damaged(damage.file, damage.position, damage.entry, damage.reason)
+                raise Corrupt(corruption.file, corruption.position, corruption.entry, corruption.reason)
 
     def _sealed_count(self) -> int:
         return bisect_left(self._source.bases, next(iter(self._in_memory), 0))
@@ -345,37 +359,39 @@ class ViewSet:
         self.catalogue.load(self._source.bases, self._sealed_count(), is_enough)
         return self.catalogue.extents(key)
 
-    def _view_at(self, key: PartitionKey, offset: int) -> ActiveView | SealedView | None:
+    def _offset_index_at(
+        self, key: PartitionKey, offset: int
+    ) -> ActiveOffsetIndex | SealedOffsetIndex | None:
         if self.is_archived(*key, offset) and (file := self.archive.file_at(*key, offset)):
-            return file.view
-        view = self._segment_at(key, offset)
-        if key[0] in self.archive.topics and ((view or self.active).first_offset(*key) or 0) > offset:
+            return file.offset_index
+        offset_index = self._segment_at(key, offset)
+        if key[0] in self.archive.topics and ((offset_index or self.active).first_offset(*key) or 0) > offset:
             self._check_joined(*key, offset)
-        return view
+        return offset_index
 
-    def _segment_at(self, key: PartitionKey, offset: int) -> ActiveView | SealedView | None:
+    def _segment_at(self, key: PartitionKey, offset: int) -> ActiveOffsetIndex | SealedOffsetIndex | None:
         """Return the view of the first segment with records of a partition at or after an offset."""
-        found: ActiveView | SealedView | None = None
-        for view in reversed(self._in_memory.values()):
-            first = view.first_offset(*key) or 0
-            if (view.next_offset(*key) or 0) > max(first, offset):
-                found = view
+        found: ActiveOffsetIndex | SealedOffsetIndex | None = None
+        for offset_index in reversed(self._in_memory.values()):
+            first = offset_index.first_offset(*key) or 0
+            if (offset_index.next_offset(*key) or 0) > max(first, offset):
+                found = offset_index
             if first <= offset:
                 return found
         if (base := self._logged(key, offset).file_at(offset)) is not None:
-            found = self._view(base)
+            found = self._offset_index(base)
         if self.catalogue.holes and (found is None or (found.first_offset(*key) or 0) > offset):
             self._require_segments(0, (found or self.active).base)
         return found
 
-    def _view(self, base: int) -> SealedView:
-        view = self._open.get(base)
-        if view is None:
-            read = partial(self._source.open_view, base)
-            view = self._open[base] = self.loader.load(("view", base, self._repairs), read)
-            view.loader = self.loader
-            while len(self._open) > self.archive.directory.files.cache_limit(OPEN_VIEWS):
+    def _offset_index(self, base: int) -> SealedOffsetIndex:
+        offset_index = self._open.get(base)
+        if offset_index is None:
+            read = partial(self._source.open_offset_index, base)
+            offset_index = self._open[base] = self.loader.load(("view", base, self._repairs), read)
+            offset_index.loader = self.loader
+            while len(self._open) > self.archive.directory.files.cache_limit(OPEN_OFFSET_INDEXES):
                 self._open.popitem(last=False)
         else:
             self._open.move_to_end(base)
-        return view
+        return offset_index

@@ -15,55 +15,55 @@ from dataclasses import replace
 from quorumlog.proto.batch import ENCODING_KAFKA, BatchError, decode_checked_batch
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.storage.archive.comparison import Comparison
+from quorumlog.storage.archive.filtering import filter_batch, without
 from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
 from quorumlog.storage.archive.newest import NewestRecords
-from quorumlog.storage.archive.order import Condensed, CondenseOrder, CondensingFailed, Outcome
+from quorumlog.storage.archive.order import Outcome, RewriteFailed, RewriteRequest, RewriteResult
 from quorumlog.storage.archive.source import Batch, OpenFiles, TopicSource
-from quorumlog.storage.archive.thinning import thinned, without
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
-from quorumlog.storage.errors import Damaged, NoSpace, StorageError
+from quorumlog.storage.errors import Corrupt, NoSpace, StorageError
 from quorumlog.storage.keyring import Keyring
+from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.rewinds import rewound
-from quorumlog.storage.view import BatchRow
 
 _LOOK_BYTES = 1 << 20  # between two looks at the free space
 
 
-def condense_all(
-    orders: Sequence[CondenseOrder], opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
+def rewrite_all(
+    orders: Sequence[RewriteRequest], opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
 ) -> Iterator[int | Outcome]:
     """Carry out orders one by one. Yield how many bytes were read, and after each order its outcome."""
     archive = opened.archive
     for number, order in enumerate(orders):
         try:
-            condenser = Condenser(order, opened, f"{number}-{mark}", file_bytes)
+            rewriter = TopicRewriter(order, opened, f"{number}-{mark}", file_bytes)
             done = looked = 0
-            for size in condenser.steps():
+            for size in rewriter.steps():
                 if done >= looked:
                     looked = done + _LOOK_BYTES
                     if archive.files.free_bytes(archive.path) < order.keep_free_bytes:
                         raise NoSpace(f"less than {order.keep_free_bytes >> 20} MiB of disk space is free")
                 done += size
                 yield size
-        except Damaged as damage:
-            yield damage
+        except Corrupt as corruption:
+            yield corruption
         except (BatchError, MissingExtra) as error:
-            yield CondensingFailed(f"a batch cannot be decoded: {error}")
+            yield RewriteFailed(f"a batch cannot be decoded: {error}")
         except (StorageError, OSError) as error:
-            yield CondensingFailed(str(error))
+            yield RewriteFailed(str(error))
         else:
-            assert condenser.condensed is not None
-            yield replace(condenser.condensed, read_bytes=done)
+            assert rewriter.rewritten is not None
+            yield replace(rewriter.rewritten, read_bytes=done)
 
 
-class Condenser:
-    """Executes one order. Iterate over `steps`, then read the result from `condensed`."""
+class TopicRewriter:
+    """Executes one order. Iterate over `steps`, then read the result from `rewritten`."""
 
     def __init__(
-        self, order: CondenseOrder, opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
+        self, order: RewriteRequest, opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
     ) -> None:
         """`mark`: see ArchiveWriter."""
-        self.condensed: Condensed | None = None
+        self.rewritten: RewriteResult | None = None
         self._order = order
         self._opened = opened
         self._redacted = order.redacted_offsets()
@@ -79,14 +79,14 @@ class Condenser:
     def steps(self) -> Iterator[int]:
         """Do the work, and yield how many bytes were read.
 
-        Raises Damaged, Differs, BatchError, KeyMissing, NotAuthentic, OSError, SyncFailed.
+        Raises Corrupt, Differs, BatchError, KeyMissing, NotAuthentic, OSError, SyncFailed.
         """
         if self._order.newest_only:
             yield from self._find_newest()
         yield from self._write()
         writer, young = self._writer, self._first_young
         writer.finish()
-        condensed = Condensed(
+        rewritten = RewriteResult(
             tuple(writer.names),
             tuple(writer.sums),
             tuple(writer.sizes),
@@ -102,10 +102,10 @@ class Condenser:
                 self._newest.tombstones_in[each] for each in range(len(self._records))
             ),
         )
-        self._opened.names.update(zip(condensed.files, condensed.names, strict=True))
-        product = TopicSource(self._opened, condensed.files, (), self._keyring)
-        yield from Comparison(self._order, self._source, condensed, product).steps()
-        self.condensed = condensed
+        self._opened.names.update(zip(rewritten.files, rewritten.names, strict=True))
+        product = TopicSource(self._opened, rewritten.files, (), self._keyring)
+        yield from Comparison(self._order, self._source, rewritten, product).steps()
+        self.rewritten = rewritten
 
     def _batches(self) -> Iterator[tuple[int, BatchRow, bytes]]:
         for partition, first in self._order.starts():
@@ -152,7 +152,7 @@ class Condenser:
             if kept and row.base_offset < first:
                 with suppress(BatchError, MissingExtra):  # trimmed records must not block a move
                     kept = without(row, body, range(row.base_offset, first), kept)
-            row, body = thinned(row, body, kept)
+            row, body = filter_batch(row, body, kept)
             if row.count:
                 self._records[partition] += row.count
                 self._store(partition, merger.add(row, body) if self._order.merges else [(row, body)])

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 from quorumlog.proto.batch import decode_checked_batch, with_records
 from quorumlog.storage.format import ROW_WITH_OFFSETS
-from quorumlog.storage.view import BatchRow
+from quorumlog.storage.offset_index import BatchRow
 
 
-def thinned(row: BatchRow, body: bytes, kept: Sequence[int]) -> tuple[BatchRow, bytes]:
+def filter_batch(row: BatchRow, body: bytes, kept: Sequence[int]) -> tuple[BatchRow, bytes]:
     """Return a batch with the records at these positions; the count is 0 if there are none."""
     if not kept:
         return row._replace(count=0), b""

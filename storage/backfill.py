@@ -15,21 +15,21 @@ from quorumlog.storage.check import (
     LogCheck,
     Neighbours,
     Source,
-    check_state,
-    check_view,
+    check_offset_index,
+    check_snapshot,
 )
 from quorumlog.storage.copy import Copy
 from quorumlog.storage.errors import NoSpace, SyncFailed
-from quorumlog.storage.fences import SealedFile
 from quorumlog.storage.files import NO_SPACE_ERRORS
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.manifest import LogIdentity, Manifest
+from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
 
 
 class _LogCopy(Copy):
-    """A copy of a log file. Transfer, verification and disk writes overlap, so `write` may raise Damaged."""
+    """A copy of a log file. Transfer, verification and disk writes overlap, so `write` may raise Corrupt."""
 
     def __init__(
         self, directory: SegmentDirectory, file: SealedFile, identity: LogIdentity, neighbours: Neighbours
@@ -46,8 +46,8 @@ class _LogCopy(Copy):
         self.content.forget_cache()
 
 
-class Front:
-    """The segments of a backfill. Log.begin_front creates it, and Log.join adds the segments to the log.
+class Backfill:
+    """The segments of a backfill. Log.begin_backfill creates it, and Log.join adds the segments to the log.
 
     - Each segment ends where the next begins, as verified by the hash chain over all entries.
     - A log starts with a snapshot or with entry 1. Until one of them is present, `is_whole` is False.
@@ -58,7 +58,7 @@ class Front:
         self.joins = first.base
         self.headers: list[SegmentHeader] = []  # newest first
         self.sizes: dict[int, int] = {}  # of the log files
-        self.states: set[int] = set()
+        self.snapshots: set[int] = set()
         self._directory = directory
         self._identity = identity
         self._following = first
@@ -66,7 +66,7 @@ class Front:
     @property
     def is_whole(self) -> bool:
         """Can the log begin with the oldest of them?"""
-        return bool(self.headers) and (self._following.base == 1 or self._following.base in self.states)
+        return bool(self.headers) and (self._following.base == 1 or self._following.base in self.snapshots)
 
     @property
     def oldest(self) -> SegmentHeader:
@@ -92,23 +92,23 @@ class Front:
         file = copy.file
         source = Source(copy.content, file.name)
         if file.suffix == "state":
-            return FileCheck(source, check_state(source, file.base))
-        return FileCheck(source, check_view(source, file.base, self._following.base))
+            return FileCheck(source, check_snapshot(source, file.base))
+        return FileCheck(source, check_offset_index(source, file.base, self._following.base))
 
-    def take_segment(self, log: Copy, view: Copy) -> None:
+    def add_segment(self, log: Copy, offset_index: Copy) -> None:
         """Give a segment's copies their names; both are checked and synced. Raises NoSpace or SyncFailed."""
         page = log.content.pread(SEGMENT_HEADER_BYTES, 0)
         header = SegmentHeader.decode(page, self._identity, log.file.base, log.file.name)
         _place(log)
-        _place(view)
+        _place(offset_index)
         self.headers.append(header)
         self.sizes[header.base] = log.size
         self._following = header
 
-    def take_state(self, state: Copy) -> None:
+    def add_snapshot(self, snapshot: Copy) -> None:
         """Do the same for the state that the oldest segment begins with."""
-        _place(state)
-        self.states.add(state.file.base)
+        _place(snapshot)
+        self.snapshots.add(snapshot.file.base)
 
     def discard(self) -> None:
         """Remove the files: the log has gone on without them. In the worker's thread. Raises OSError."""

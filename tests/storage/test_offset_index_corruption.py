@@ -1,0 +1,50 @@
+"""A view's file changes after it was verified: the kernel has read a page again, from a bad disk."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable
+from functools import partial
+
+import pytest
+
+from quorumlog.proto.batch import encode_values
+from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.format import OFFSET_INDEX_ROW, OFFSET_INDEX_WITH_HOLES
+from quorumlog.storage.offset_index import BatchRow, Tables, encode_offset_index
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
+
+ROWS = 7
+
+
+def questions_to(offset_index: SealedOffsetIndex) -> list[Callable[[], object]]:
+    return [
+        lambda: list(offset_index.ends()),
+        partial(offset_index.next_offset, 1, 0),
+        *(partial(offset_index.rows, 1, 0, offset, 1 << 20, 2) for offset in range(ROWS)),
+        *(partial(offset_index.row_at_time, 1, 0, 100 + number) for number in range(ROWS + 1)),
+    ]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("flags", [0, OFFSET_INDEX_WITH_HOLES], ids=["segment", "archive"])
+def test_each_answer_is_right_or_reported_as_damage(flags: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorumlog.storage.sealed_offset_index._BLOCK_ROWS", 2)
+    monkeypatch.setattr("quorumlog.storage.sealed_offset_index._BLOCK_BYTES", 2 * OFFSET_INDEX_ROW.size)
+    header, _ = encode_values([b"value"], 1)
+    rows = b"".join(
+        OFFSET_INDEX_ROW.pack(*BatchRow.of(header, 1 + n, n, 100 + n, 10 * n)) for n in range(ROWS)
+    )
+    tables = Tables(0, bytearray(rows), None if flags else array("I", range(ROWS)))
+    data = bytearray(encode_offset_index((1, 9), (100, 100 + ROWS), flags, [((1, 0), ROWS, tables)]))
+    reported: list[Corrupt] = []
+    questions = questions_to(SealedOffsetIndex(memoryview(data), "name", reported.append))
+    answers = [ask() for ask in questions]
+    for bit in range(8 * len(data)):
+        data[bit // 8] ^= 1 << bit % 8
+        for ask, answer in zip(questions, answers, strict=True):
+            try:
+                assert ask() == answer, bit
+            except Corrupt:
+                assert reported.pop()
+        data[bit // 8] ^= 1 << bit % 8
