@@ -152,14 +152,14 @@ async def read_in_bad_weather(
 
 @pytest.mark.integration
 @pytest.mark.parametrize("asleep", [2, 3])
-async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster) -> None:
+async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster, asleep: int) -> None:
     """All that a program may call while a majority, or everyone, takes connections and says nothing."""
     async with AsyncClient(addresses(cluster), **HASTY) as client:
         producer = client.producer(delivery_timeout_ms=1000)
         await producer.send("one", b"before")
         consumer = client.consumer("one")
         await consumer.getone()
-        for node in list(cluster.nodes.values())[:2]:
+        for node in list(cluster.nodes.values())[:asleep]:
             node.stalled = node.asleep = True
         calls = {
             "send": producer.send("one", b"during"),
