@@ -23,7 +23,7 @@ from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.member_relay import MemberRelay
 from quorumlog.node.peers.reachability import why_unreachable
 from quorumlog.node.peers.router import Router
-from quorumlog.node.peers.status import Statuses
+from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.services import Services
 from quorumlog.raft.config import RaftConfig
@@ -79,7 +79,7 @@ def _assemble(
         channels = Channels(certificates.channel_credentials if certificates is not None else None)
         router = Router(raft_group, channels, config.limits.produce_timeout_s)
         describe_host = Host(config.data, certificates).describe
-        statuses = Statuses(raft_group, channels, config, str(address), describe_host)
+        statuses = StatusCollector(raft_group, channels, config, str(address), describe_host)
         members = MemberRelay(config.node_id, consensus, channels)
         services = Services(config, raft_group, router, statuses, why_unreachable, members.routed)
         listeners = provider.listeners(raft_group, services, statuses)

@@ -11,7 +11,7 @@ from quorumlog.node.grpc.health import SERVICE_NAME as HEALTH_NAME
 from quorumlog.node.grpc.listener import Server, open_port
 from quorumlog.node.grpc.login import LoginListener
 from quorumlog.node.node import Listener
-from quorumlog.node.peers.status import Statuses
+from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.response_budget import ResponseBudget
@@ -52,7 +52,9 @@ class Network:
             self._login = LoginListener(config, self._grants, self.certificates)
             _reflect(self._login.port.server)
 
-    def listeners(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> list[Listener]:
+    def listeners(
+        self, raft_group: RaftGroup, services: Services, statuses: StatusCollector
+    ) -> list[Listener]:
         self._raft_group = raft_group
         self._grants.follow(raft_group)
         config, runner = self._config, services.runner
@@ -72,7 +74,7 @@ class Network:
             from quorumlog.node.kafka.listener import KafkaListener  # here, since it needs an extra
 
             self._kafka = KafkaListener(
-                config, raft_group, services, budget, self._grants, self.certificates, statuses.unfit_peers
+                config, raft_group, services, budget, self._grants, self.certificates, statuses.unready_peers
             )
             self._kafka.logins = self._login.logins if self._login is not None else None
             listeners.append(self._kafka)

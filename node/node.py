@@ -21,10 +21,10 @@ from quorumlog.node.config.parse import Address
 from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.reachability import watch_names
 from quorumlog.node.peers.router import Router
-from quorumlog.node.peers.status import Statuses
+from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.catalogue_loading import keep_catalogue_loaded
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.security.key_watch import KeyWatch
+from quorumlog.node.security.key_monitor import KeyMonitor
 from quorumlog.node.service.services import Services
 from quorumlog.raft.base.errors import Busy, NotConfirmed, NotLeader, TransferFailed
 
@@ -67,7 +67,9 @@ class ListenerProvider(Protocol):
     def certificates(self) -> Certificates | None:
         """The node's own, for the network; None: plain text."""
 
-    def listeners(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> Sequence[Listener]:
+    def listeners(
+        self, raft_group: RaftGroup, services: Services, statuses: StatusCollector
+    ) -> Sequence[Listener]:
         """Return the fronts for these services; called once."""
 
 
@@ -79,7 +81,7 @@ class Parts:
     services: Services
     router: Router
     channels: Channels
-    statuses: Statuses
+    statuses: StatusCollector
     listeners: Sequence[Listener]
     executor: ThreadPoolExecutor
 
@@ -93,7 +95,7 @@ class Node:
         self._consensus = parts.raft_group.consensus
         self.services = parts.services  # for a front within this process
         self.client_address = client_address  # advertised
-        self._key_watch = KeyWatch(parts.raft_group, parts.statuses, config.keys)
+        self._key_monitor = KeyMonitor(parts.raft_group, parts.statuses, config.keys)
         self._tasks: list[asyncio.Task[None]] = []
 
     @property
@@ -122,7 +124,7 @@ class Node:
             raise OSError(f"peer.listen: {listen} cannot be bound: {error}") from error
         for listener in self._parts.listeners:
             await listener.serve()
-        self._key_watch.start()
+        self._key_monitor.start()
         if len(self._config.members) > 1:
             self._tasks.append(asyncio.create_task(watch_names(self._config.members, self._votes)))
         group = self._parts.raft_group
@@ -146,21 +148,21 @@ class Node:
 
     def watch_loop(self) -> None:
         """Measure the event loop's delays and the node's staleness: for a server, not an embedded log."""
-        self._parts.raft_group.fitness.start()
+        self._parts.raft_group.readiness.start()
         self._consensus.loop_watch.start()
 
     async def stop(self) -> None:
         """Hand over, stop accepting, let calls finish within the grace, then sync and close the log."""
         logger.info("stopping")
         self._consensus.loop_watch.stop()
-        self._key_watch.stop()
+        self._key_monitor.stop()
         parts = self._parts
         for task in self._tasks:
             task.cancel()
         for listener in parts.listeners:
             listener.drain()
         await self._transfer_leadership()
-        parts.raft_group.fitness.stop()
+        parts.raft_group.readiness.stop()
         parts.services.stop()
         parts.router.stop()
         for listener in parts.listeners:

@@ -34,7 +34,7 @@ KAFKA_ROWS = {
     "records in a batch": "proto.kafka.records:RECORDS_MAX",
     "uncompressed size of a batch that a node decodes": "proto.kafka.records:UNPACKED_BYTES_MAX",
     "topic configs of a topic, as JSON": "node.machine.topics:KAFKA_CONFIGS_BYTES",
-    "metadata and assignments of a group's members": "node.service.group.classic.keeper:GROUP_BYTES_MAX",
+    "metadata and assignments of a group's members": "node.service.group.classic.manager:GROUP_BYTES_MAX",
 }
 
 

@@ -14,7 +14,7 @@ from typing import Final
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import Facts
-from quorumlog.node.cleaner.lag import Lag
+from quorumlog.node.cleaner.lag import CleanerLag
 from quorumlog.node.cleaner.plan import Plan, Rewrite
 from quorumlog.node.cleaner.rewriter import Rewriter, run_each
 from quorumlog.node.cleaner.survey import Survey
@@ -78,7 +78,7 @@ class _Term:
         self._failures: dict[int, tuple[str, float]] = {}  # by topic id: why, and when to try again
         self._blocked: tuple[float, float] | None = None  # for how long, and as of when
         self._alarm = ""
-        self._lag = Lag()
+        self._lag = CleanerLag()
 
     def stop(self) -> None:
         if self._round is not None:

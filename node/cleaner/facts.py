@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.node.machine.archive.redactions import Hidden
+from quorumlog.node.machine.archive.redactions import RedactedRecords
 from quorumlog.node.machine.topics import UNLIMITED, TopicSettings
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 
@@ -73,7 +73,7 @@ class TopicFacts:
     ends: Sequence[int]
     settings: TopicSettings = UNLIMITED
     archived: ArchivedTopic = NOT_ARCHIVED
-    hidden: Hidden | None = None
+    hidden: RedactedRecords | None = None
     logged_from: Sequence[int] = ()  # where the log continues after the archive
     backlog: Backlog | None = None
     # The first offset within the topic's age limit, the log's age limit, and the topic's size limit.
@@ -97,10 +97,10 @@ class Facts:
     active_base: int
     log_bytes: int  # from `log_start` on
     free_bytes: int
-    # All topics that have limits, archive files or redactions, or records in `front`.
+    # All topics that have limits, archive files or redactions, or records in `oldest_segments`.
     topics: Mapping[int, TopicFacts] = field(default_factory=dict)
     files: Mapping[int, File] = field(default_factory=dict)  # by sum; without corrupt ones
-    front: Sequence[Segment] = ()  # the oldest segments, from `log_start` on
+    oldest_segments: Sequence[Segment] = ()  # the oldest segments, from `log_start` on
     usage: Sequence[Usage] = ()  # all sealed segments, from `log_start` on
     # Indexes, views and snapshots, by segment and in total; only if the log's size limit counts them.
     overhead: Mapping[int, int] = field(default_factory=dict)

@@ -8,7 +8,7 @@ PERIOD_S: Final = 3_600.0  # about 35 full steps at the default rate
 _GAP_S: Final = 20.0  # the most that counts between two samples: the process may have been suspended
 
 
-class Lag:
+class CleanerLag:
     """The cleaner is behind if work was due for a whole period, and did not shrink over it."""
 
     def __init__(self) -> None:

@@ -23,7 +23,7 @@ MANY_FILES: Final = MAX_FILES // 2
 _EAGER_BYTES: Final = 1 << 20
 
 
-class Logged(NamedTuple):
+class LoggedRecords(NamedTuple):
     """Records of a topic that move out of the segments before `next_base`."""
 
     next_base: int
@@ -62,7 +62,7 @@ def moved(
     topic: TopicFacts,
     archived: ArchivedTopic,
     files: Mapping[int, File],
-    logged: Logged | None,
+    logged: LoggedRecords | None,
     step_bytes: int,
 ) -> Layout | None:
     """Return the layout with the logged records added and redacted ones removed; None if a file is corrupt.

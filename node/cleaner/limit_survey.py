@@ -9,7 +9,7 @@ from typing import TypeAlias
 from quorumlog.node.cleaner.facts import Facts, TopicFacts
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.storage.errors import StorageError
@@ -71,7 +71,7 @@ class LimitSurvey:
             if start < end and time_ms < since_ms:
                 await yield_now()
                 unexpired[number] = await self._lookups.offset_at_time(
-                    Place(topic, number), since_ms, or_earlier=True
+                    TopicPartition(topic, number), since_ms, or_earlier=True
                 )
                 offset, _ = unexpired[number]
             offsets.append(min(max(start, offset), end))

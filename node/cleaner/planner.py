@@ -18,7 +18,7 @@ from typing import Final
 
 from quorumlog.node.cleaner import compaction_steps, layout
 from quorumlog.node.cleaner.facts import Facts, Segment, TopicFacts
-from quorumlog.node.cleaner.layout import Logged, highest
+from quorumlog.node.cleaner.layout import LoggedRecords, highest
 from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 
@@ -63,11 +63,13 @@ def _last_boundary(facts: Facts) -> int:
     """Return the newest segment that the log can start with. A deleted topic's batches may lie after it."""
     if (
         facts.feature_level < CLEANER_LEVEL
-        or not facts.front
-        or facts.front[-1].next_base < facts.active_base
+        or not facts.oldest_segments
+        or facts.oldest_segments[-1].next_base < facts.active_base
     ):
         return facts.active_base
-    return max((each.next_base for each in facts.front if each.is_boundary), default=facts.log_start)
+    return max(
+        (each.next_base for each in facts.oldest_segments if each.is_boundary), default=facts.log_start
+    )
 
 
 def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[Rewrite]) -> None:
@@ -96,14 +98,14 @@ def _after(facts: Facts, result: Plan) -> Facts:
         return facts
     return replace(
         facts,
-        log_bytes=facts.log_bytes - sum(each.size for each in facts.front if each.base < drop.base),
-        front=[each for each in facts.front if each.base >= drop.base],
+        log_bytes=facts.log_bytes - sum(each.size for each in facts.oldest_segments if each.base < drop.base),
+        oldest_segments=[each for each in facts.oldest_segments if each.base >= drop.base],
         usage=[each for each in facts.usage if each.next_base > drop.base],
     )
 
 
 def uses_segments(facts: Facts) -> bool:
-    """Return whether any segment could be deleted. Otherwise `front` and `usage` may be empty."""
+    """Return whether any segment could be deleted. Otherwise `oldest_segments` and `usage` may be empty."""
     return facts.limits.any or bool(facts.purges) or facts.log_bytes >= _replay_bytes(facts)
 
 
@@ -138,7 +140,7 @@ def _drop(facts: Facts, result: Plan, *, is_held: bool) -> bool:
     """Drop the oldest deletable segments. Return whether only protected records retain the next ones."""
     rest, starts = facts.log_bytes, dict[int, list[int]]()
     last_purge, overhead = max(facts.purges, default=0), facts.overhead_bytes
-    for group in _groups(facts.front):
+    for group in _groups(facts.oldest_segments):
         rest -= sum(segment.size for segment in group)
         overhead -= sum(facts.overhead.get(segment.base, 0) for segment in group)
         last_ms = max(segment.last_ms for segment in group)
@@ -296,10 +298,10 @@ def _compactions(facts: Facts, result: Plan) -> list[Rewrite]:
             continue
         left = len(running.pending) if running else len(topic.starts)
         result.due_bytes += (archived.size_bytes + topic.backlog.size) * left // len(topic.starts)
-        has_room = not facts.busy and step_bytes < STEP_BYTES and len(compactions) < STEP_TOPICS
+        has_capacity = not facts.busy and step_bytes < STEP_BYTES and len(compactions) < STEP_TOPICS
         if not facts.files.keys() >= set(archived.files):
             result.blockers.append(_corrupt(topic))
-        elif has_room and _is_free(facts, topic, result):
+        elif has_capacity and _is_free(facts, topic, result):
             compaction = Compaction(young_after_ms, archived.alone_before if are_old else 0)
             step, size = _compaction_step(facts, topic, compaction)
             compactions.append(step)
@@ -365,7 +367,7 @@ def _moves(facts: Facts, result: Plan, *, is_limit_waiting: bool) -> list[Rewrit
     segments = _to_empty(facts, result)
     only: set[int] | None = None
     if is_limit_waiting and not segments:
-        segments = _fitting(facts, facts.front, result)
+        segments = _fitting(facts, facts.oldest_segments, result)
         only = set().union(*(_protected(facts, segment) for segment in segments))
     logged, undo_logged = _logged(facts, segments)
     moves: list[Rewrite] = []
@@ -384,12 +386,16 @@ def _moves(facts: Facts, result: Plan, *, is_limit_waiting: bool) -> list[Rewrit
 
 
 def _move(
-    facts: Facts, topic: TopicFacts, logged: Logged | None, undo_logged: Logged | None, result: Plan
+    facts: Facts,
+    topic: TopicFacts,
+    logged: LoggedRecords | None,
+    undo_logged: LoggedRecords | None,
+    result: Plan,
 ) -> Rewrite | None:
     archived, index = topic.archived, topic.hidden.raft_index if topic.hidden else 0
     undo = archived.before if facts.feature_level >= 3 else None
     if logged is None and layout.has_gap(topic, facts.files):
-        logged = Logged(archived.next_base, 0, 0, [])
+        logged = LoggedRecords(archived.next_base, 0, 0, [])
     moves_undo = undo is not None and (undo_logged is not None or undo.redacted_through < index)
     if logged is None and archived.redacted_through >= index and not moves_undo:
         return None
@@ -405,7 +411,7 @@ def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
     """Return the oldest segments that hold data to purge, or mostly unneeded bytes."""
     last_purge, worthwhile_base = max(facts.purges, default=0), _worthwhile_base(facts)
     segments: list[Segment] = []
-    for group in _groups(facts.front):
+    for group in _groups(facts.oldest_segments):
         is_purged = group[0].base <= last_purge
         if not is_purged and group[-1].next_base > worthwhile_base:
             break
@@ -452,16 +458,18 @@ def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequenc
     return segments[:count]
 
 
-def _logged(facts: Facts, segments: Sequence[Segment]) -> tuple[dict[int, Logged], dict[int, Logged]]:
+def _logged(
+    facts: Facts, segments: Sequence[Segment]
+) -> tuple[dict[int, LoggedRecords], dict[int, LoggedRecords]]:
     """Return by topic id what the topics need of these segments, and what their undos need."""
-    logged, undo_logged = dict[int, Logged](), dict[int, Logged]()
+    logged, undo_logged = dict[int, LoggedRecords](), dict[int, LoggedRecords]()
     for segment in segments:
         for topic, run in facts.runs_of(segment):
             for found, archived in ((logged, topic.archived), (undo_logged, topic.archived.before)):
                 if topic.needs(run, segment.base, archived):
-                    next_base, size, since_ms, ends = found.get(run.topic_id) or Logged(
+                    next_base, size, since_ms, ends = found.get(run.topic_id) or LoggedRecords(
                         segments[-1].next_base, 0, segment.first_ms, [0] * len(topic.starts)
                     )
                     ends[run.partition] = run.end
-                    found[run.topic_id] = Logged(next_base, size + run.size, since_ms, ends)
+                    found[run.topic_id] = LoggedRecords(next_base, size + run.size, since_ms, ends)
     return logged, undo_logged

@@ -15,7 +15,7 @@ from functools import partial
 from itertools import count
 from typing import Final, TypeAlias
 
-from quorumlog.node.cleaner import condensing
+from quorumlog.node.cleaner import rewrite_process
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.layout import highest, unchanged
 from quorumlog.node.cleaner.plan import Compaction, Layout, Piece, Rewrite
@@ -99,7 +99,9 @@ class Rewriter:
             orders.append([order async for order in self._orders(rewrite, keep_free_bytes)])
             await yield_now()
         flat = [order for each in orders for order in each]
-        outcomes = iter(await condensing.condense(self._log, flat, self._bytes_per_s) if flat else ())
+        outcomes = iter(
+            await rewrite_process.run_rewrites(self._log, flat, self._bytes_per_s) if flat else ()
+        )
         failures: dict[int, str] = {}
         written: list[_Written] = []
         for rewrite, own in zip(rewrites, orders, strict=True):

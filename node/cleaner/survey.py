@@ -31,9 +31,9 @@ from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.rewinds import rewound_ms
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
-# Bounds of `Facts.front`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
-FRONT_SEGMENTS: Final = 256
-FRONT_RUNS: Final = 100_000
+# Bounds of `Facts.oldest_segments`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
+OLDEST_SEGMENTS: Final = 256
+OLDEST_RUNS: Final = 100_000
 # How much of `Facts.usage` one survey refreshes: a segment takes 0.1 ms of the event loop, a run 2 us.
 USAGE_SEGMENTS: Final = 32
 USAGE_RUNS: Final = 5_000
@@ -54,8 +54,11 @@ class Survey:
         self._overhead = Overhead(raft_group)
         self._rewinds = tuple(self._machine.clock_changes.rewinds)  # that the remembered times follow
         self._segments: dict[int, Segment] = {}  # the last front, by base
-        self._last_front: tuple[Sequence[int], list[Segment]] = (), []  # if complete; with the bases it is of
-        self._front_topics: set[int] = set()
+        self._last_oldest: tuple[Sequence[int], list[Segment]] = (
+            (),
+            [],
+        )  # if complete; with the bases it is of
+        self._oldest_topics: set[int] = set()
         self._usage: dict[int, Usage] = {}  # by base
         self._usage_base = 0  # the next one to renew
         self._files: dict[int, File] = {}
@@ -71,7 +74,7 @@ class Survey:
         self.problems = []
         if self._rewinds != (rewinds := tuple(machine.clock_changes.rewinds)):
             self._rewinds, self._segments, self._files, self._backlogs = rewinds, {}, {}, {}
-            self._listed, self._last_front = {}, ((), [])
+            self._listed, self._last_oldest = {}, ((), [])
         bases = log.bases
         first = bisect_left(bases, machine.log_start, hi=len(bases) - 1)
         facts = Facts(
@@ -86,11 +89,11 @@ class Survey:
             archived_at=machine.archives.changed_at,
         )
         if planner.uses_segments(facts):
-            facts.front = await self._front(bases[first : first + 2 * FRONT_SEGMENTS])
+            facts.oldest_segments = await self._oldest_segments(bases[first : first + 2 * OLDEST_SEGMENTS])
             facts.usage = await self._renewed_usage(bases[first:])
         if limits.size_bytes is not None and facts.feature_level >= CLEANER_LEVEL:
             await self._overhead.add_to(facts)
-        facts.topics = await self._topics(self._front_topics if facts.front else set())
+        facts.topics = await self._topics(self._oldest_topics if facts.oldest_segments else set())
         facts.files = await self._intact_files(facts)
         await self._add_backlogs(facts)
         self.problems += await self._limits.add_to(facts)
@@ -122,10 +125,10 @@ class Survey:
 
     # Segments
 
-    async def _front(self, bases: Sequence[int]) -> list[Segment]:
-        if bases == self._last_front[0] and not self._log.quarantined:
-            return self._last_front[1]
-        front: list[Segment] = []
+    async def _oldest_segments(self, bases: Sequence[int]) -> list[Segment]:
+        if bases == self._last_oldest[0] and not self._log.quarantined:
+            return self._last_oldest[1]
+        oldest_segments: list[Segment] = []
         is_complete = True
         size = runs = 0
         for base, next_base in pairwise(bases):
@@ -139,17 +142,17 @@ class Survey:
                     next_base
                 )  # no peer may have it: the next snapshot will do, too
                 is_complete = False
-            front.append(segment._replace(is_boundary=has_snapshot))
+            oldest_segments.append(segment._replace(is_boundary=has_snapshot))
             self._segments[base] = segment
             size, runs = size + segment.size, runs + len(segment.runs)
             if has_snapshot and (
-                size >= planner.STEP_BYTES or len(front) >= FRONT_SEGMENTS or runs >= FRONT_RUNS
+                size >= planner.STEP_BYTES or len(oldest_segments) >= OLDEST_SEGMENTS or runs >= OLDEST_RUNS
             ):
                 break
-        self._segments = {each.base: self._segments[each.base] for each in front}
-        self._front_topics = {run.topic_id for each in front for run in each.runs}
-        self._last_front = bases if is_complete else (), front
-        return front
+        self._segments = {each.base: self._segments[each.base] for each in oldest_segments}
+        self._oldest_topics = {run.topic_id for each in oldest_segments for run in each.runs}
+        self._last_oldest = bases if is_complete else (), oldest_segments
+        return oldest_segments
 
     async def _segment(self, base: int) -> Segment | None:
         """Return None if the segment's view is not on disk yet, or corrupt, or was dropped meanwhile."""
@@ -206,9 +209,9 @@ class Survey:
 
     # Topics
 
-    async def _topics(self, in_front: set[int]) -> dict[int, TopicFacts]:
+    async def _topics(self, in_oldest: set[int]) -> dict[int, TopicFacts]:
         machine = self._machine
-        wanted = in_front | machine.archives.topics.keys() | machine.redactions.topics.keys()
+        wanted = in_oldest | machine.archives.topics.keys() | machine.redactions.topics.keys()
         found: dict[int, TopicFacts] = {}
         budget = YieldBudget()
         await yield_now()

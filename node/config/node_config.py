@@ -178,7 +178,7 @@ class Config:
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class RawSetting:
     """A value as it was written, and its source."""
 
     value: object
@@ -203,9 +203,9 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         group.add_argument(setting.flag, dest=setting.key, metavar="VALUE", help=setting.help + default)
 
 
-def gather(arguments: argparse.Namespace, environment: Mapping[str, str]) -> dict[str, Given]:
+def gather(arguments: argparse.Namespace, environment: Mapping[str, str]) -> dict[str, RawSetting]:
     """Merge the settings of file, environment and flags by precedence. Raises ConfigError."""
-    given: dict[str, Given] = {}
+    given: dict[str, RawSetting] = {}
     if arguments.config is not None:
         given.update(_from_file(Path(arguments.config)))
     given.update(_from_environment(environment))
@@ -213,17 +213,17 @@ def gather(arguments: argparse.Namespace, environment: Mapping[str, str]) -> dic
     return given
 
 
-def known(values: Mapping[str, object], source: str) -> dict[str, Given]:
+def known(values: Mapping[str, object], source: str) -> dict[str, RawSetting]:
     """Return values by their keys as given by `source`. Raises ConfigError for a key that does not exist."""
-    return {_known(key, source).key: Given(value, source) for key, value in values.items()}
+    return {_known(key, source).key: RawSetting(value, source) for key, value in values.items()}
 
 
-def build(given: Mapping[str, Given]) -> Config:
+def build(given: Mapping[str, RawSetting]) -> Config:
     """Parse and check every setting. Raises ConfigError for the first invalid one."""
     return _Builder(given).build()
 
 
-def effective(given: Mapping[str, Given]) -> str:
+def effective(given: Mapping[str, RawSetting]) -> str:
     """Return every setting as TOML, with its source, for --print-config."""
     lines = []
     for setting in SETTINGS.values():
@@ -235,7 +235,7 @@ def effective(given: Mapping[str, Given]) -> str:
     return "\n".join(lines)
 
 
-def _from_file(path: Path) -> dict[str, Given]:
+def _from_file(path: Path) -> dict[str, RawSetting]:
     try:
         document = toml_of(read_path(path))
     except OSError as error:
@@ -244,7 +244,7 @@ def _from_file(path: Path) -> dict[str, Given]:
         raise ConfigError(str(path), "", f"not a TOML file: {error}") from error
     given = {}
     for key, value in _flatten(document):
-        given[_known(key, str(path)).key] = Given(value, str(path))
+        given[_known(key, str(path)).key] = RawSetting(value, str(path))
     return given
 
 
@@ -257,7 +257,7 @@ def _flatten(table: Mapping[str, object], prefix: str = "") -> Iterator[tuple[st
             yield key, value
 
 
-def _from_environment(environment: Mapping[str, str]) -> dict[str, Given]:
+def _from_environment(environment: Mapping[str, str]) -> dict[str, RawSetting]:
     by_variable = {setting.variable: setting for setting in SETTINGS.values()}
     given = {}
     for name, value in environment.items():
@@ -265,7 +265,7 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, Given]:
             continue
         setting = by_variable.get(name)
         if setting is not None:
-            given[setting.key] = Given(value, name)
+            given[setting.key] = RawSetting(value, name)
         elif _is_meant_for_a_node(name):
             hint = suggestion(name, list(by_variable))
             raise ConfigError("environment", name, f"unknown variable{hint}")
@@ -282,17 +282,17 @@ def _is_meant_for_a_node(variable: str) -> bool:
     return "__" in name or bool(difflib.get_close_matches(name, plain, n=1, cutoff=0.8))
 
 
-def _from_flags(arguments: argparse.Namespace) -> dict[str, Given]:
+def _from_flags(arguments: argparse.Namespace) -> dict[str, RawSetting]:
     given = {}
     for item in arguments.set:
         key, equals, value = item.partition("=")
         if not equals:
             raise ConfigError("--set", item, "expected KEY=VALUE")
-        given[_known(key.strip(), "--set").key] = Given(value, "--set")
+        given[_known(key.strip(), "--set").key] = RawSetting(value, "--set")
     for setting in SETTINGS.values():
         value = getattr(arguments, setting.key)
         if value is not None:
-            given[setting.key] = Given(value, setting.flag)
+            given[setting.key] = RawSetting(value, setting.flag)
     return given
 
 
@@ -303,14 +303,14 @@ def _known(key: str, source: str) -> Setting:
     return setting
 
 
-def _entry(given: Mapping[str, Given], setting: Setting) -> Given | None:
+def _entry(given: Mapping[str, RawSetting], setting: Setting) -> RawSetting | None:
     entry = given.get(setting.key)
     if entry is None and setting.default is not None:
-        return Given(setting.default, "default")
+        return RawSetting(setting.default, "default")
     return entry
 
 
-def _shown(given: Mapping[str, Given], setting: Setting) -> ShownSetting:
+def _shown(given: Mapping[str, RawSetting], setting: Setting) -> ShownSetting:
     entry = _entry(given, setting)
     if entry is None:
         return ShownSetting(setting.key, "", "", setting.help)
@@ -334,7 +334,7 @@ def _toml(value: object) -> str:
 class _Builder:
     """Parses one setting after the other and checks those that depend on each other."""
 
-    def __init__(self, given: Mapping[str, Given]) -> None:
+    def __init__(self, given: Mapping[str, RawSetting]) -> None:
         self._given = given
 
     def build(self) -> Config:

@@ -18,11 +18,11 @@ from quorumlog.node.http.topic_views import TopicViews
 from quorumlog.node.http.viewers import Viewers
 from quorumlog.node.observe.checks import Checks
 from quorumlog.node.observe.metrics import Metrics
-from quorumlog.node.peers.status import Statuses
+from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.tls import Certificates
-from quorumlog.node.service.runner import Calls
+from quorumlog.node.service.runner import CallMetrics
 from quorumlog.node.service.services import Services
 
 logger = logging.getLogger("quorumlog.node.http.front")  # operators filter by this name
@@ -39,8 +39,8 @@ class HttpListener:
         config: Config,
         raft_group: RaftGroup,
         services: Services,
-        statuses: Statuses,
-        calls: Calls,
+        statuses: StatusCollector,
+        calls: CallMetrics,
         grants: Grants,
         certificates: Certificates | None,
     ) -> None:
@@ -48,7 +48,7 @@ class HttpListener:
         self._endpoint = config.http
         self._statuses = statuses
         self._tls = certificates is not None
-        self._checks = Checks(raft_group.consensus, raft_group.fitness)
+        self._checks = Checks(raft_group.consensus, raft_group.readiness)
         self._live_tails = LiveTails(raft_group)
         metrics = Metrics(raft_group, calls, statuses, certificates, str(config.data), services)
         self._history = History(raft_group, services.cleaner.stats, statuses.figures_of_peers)

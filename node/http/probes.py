@@ -14,7 +14,7 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from quorumlog.node.http.app import Handler
 from quorumlog.node.observe.checks import Checks, Report
 from quorumlog.node.observe.metrics import CONTENT_TYPE, Metrics
-from quorumlog.node.peers.status import Statuses
+from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.service.call import Caller
 
 _STATUS_S: Final = 1.0  # for the other nodes' responses; and one response serves all callers for this long
@@ -23,7 +23,7 @@ _STATUS_S: Final = 1.0  # for the other nodes' responses; and one response serve
 class Probes:
     """See the module."""
 
-    def __init__(self, checks: Checks, metrics: Metrics, statuses: Statuses) -> None:
+    def __init__(self, checks: Checks, metrics: Metrics, statuses: StatusCollector) -> None:
         self._checks = checks
         self._metrics = metrics
         self._statuses = statuses

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.storage.errors import StorageError
@@ -76,7 +76,7 @@ class TopicSizes:
         size = 0
         try:
             async for number in paced(range(len(topic.partitions))):
-                place = Place(topic, number)
+                place = TopicPartition(topic, number)
                 self._reader.check_topic(place)
                 size += await self._lookups.size(place)
         except (Refusal, StorageError):  # deleted meanwhile, or a file waits for its repair

@@ -86,7 +86,7 @@ def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_by
     Raises BatchError if the first batch is columnar and cannot be decoded.
     """
     pieces: list[bytes] = []
-    position, room = offset, _TRANSLATED_BYTES  # the client's position afterwards
+    position, bytes_left = offset, _TRANSLATED_BYTES  # the client's position afterwards
     for row, body in batches:
         if row.encoding == ENCODING_KAFKA:
             if row.count < row.span and is_end and row is batches[-1][0]:
@@ -99,15 +99,19 @@ def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_by
                 position = row.next_offset
             continue
         try:
-            base, end, body, is_whole = _translated(row, body, position, min(room, max_bytes))
+            base, end, body, is_whole = _translated(row, body, position, min(bytes_left, max_bytes))
         except BatchError:
             if pieces:
                 return pieces
             raise
         if body:
             pieces += records.prefix(base, len(body), crc32c(body)), body
-            position, room, max_bytes = end, room - len(body), max_bytes - records.PREFIX.size - len(body)
-        if not is_whole or (min(room, max_bytes) <= 0 and row is not batches[-1][0]):
+            position, bytes_left, max_bytes = (
+                end,
+                bytes_left - len(body),
+                max_bytes - records.PREFIX.size - len(body),
+            )
+        if not is_whole or (min(bytes_left, max_bytes) <= 0 and row is not batches[-1][0]):
             return pieces
     if position < next_offset and (is_end or not pieces):
         marker = records.commit_marker()
@@ -124,8 +128,8 @@ def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]
     return row._replace(span=last + 1, body_crc=crc32c(body)), body
 
 
-def _translated(row: BatchRow, body: bytes, offset: int, room: int) -> tuple[int, int, bytes, bool]:
-    """Translate a columnar batch from an offset on, within `room` but at least one record.
+def _translated(row: BatchRow, body: bytes, offset: int, bytes_left: int) -> tuple[int, int, bytes, bool]:
+    """Translate a columnar batch from an offset on, within `bytes_left` but at least one record.
 
     Returns the offsets that the result covers, its body (empty: no record is left), and whether that is all.
     """
@@ -134,7 +138,7 @@ def _translated(row: BatchRow, body: bytes, offset: int, room: int) -> tuple[int
     first = bisect_left(deltas, offset - row.base_offset)
     encoded: list[bytes] = []
     timestamps: list[int] = []
-    room -= _EMPTY_BYTES
+    bytes_left -= _EMPTY_BYTES
     for start in range(first, row.count, _STEP_RECORDS):
         columns = parsed.between(deltas[start], deltas[min(start + _STEP_RECORDS, row.count) - 1] + 1)
         for each, delta in zip(columns.records(), columns.offset_deltas, strict=True):
@@ -142,8 +146,8 @@ def _translated(row: BatchRow, body: bytes, offset: int, room: int) -> tuple[int
             record = records.encode_record(
                 since_ms, delta - deltas[first], each.key, each.value, each.headers
             )
-            room -= len(record)
-            if encoded and (room < 0 or not -(2**63) <= since_ms < 2**63):
+            bytes_left -= len(record)
+            if encoded and (bytes_left < 0 or not -(2**63) <= since_ms < 2**63):
                 break
             if not -(2**63) <= each.timestamp_ms < 2**63:
                 raise BadBatch("a timestamp exceeds 64 bits")

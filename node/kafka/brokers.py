@@ -49,7 +49,7 @@ class Brokers:
     """Nodes may have several listeners; a client is told those of the position that it has connected to."""
 
     def __init__(
-        self, raft_group: RaftGroup, config: KafkaConfig, unfit_peers: Callable[[], Awaitable[set[str]]]
+        self, raft_group: RaftGroup, config: KafkaConfig, unready_peers: Callable[[], Awaitable[set[str]]]
     ) -> None:
         self.addresses = config.advertised  # of this node
         self._raft_group = raft_group
@@ -58,8 +58,8 @@ class Brokers:
         self._last_leader = self._consensus.node_id
         self._leaderless_s = asyncio.get_running_loop().time()  # since when; inf: a leader is known
         self._elected_s = -math.inf
-        self._unfit_peers = unfit_peers
-        self._unfit: set[str] = set()  # as of the last poll
+        self._unready_peers = unready_peers
+        self._unready: set[str] = set()  # as of the last poll
         self._poll: asyncio.Task[None] | None = None
         self._polled_s = -math.inf
         self._consensus.on_role.append(self._on_role)
@@ -136,11 +136,11 @@ class Brokers:
         loop = asyncio.get_running_loop()
         if in_rack and (self._poll is None or self._poll.done()) and loop.time() > self._polled_s + _POLL_S:
             self._poll, self._polled_s = loop.create_task(self._poll_followers()), loop.time()
-        unfit = {member.number for name, member in self._consensus.members.items() if name in self._unfit}
-        return next((number for number in in_rack if number not in unfit), -1)
+        unready = {member.number for name, member in self._consensus.members.items() if name in self._unready}
+        return next((number for number in in_rack if number not in unready), -1)
 
     async def _poll_followers(self) -> None:
-        self._unfit = await self._unfit_peers()
+        self._unready = await self._unready_peers()
 
     def topic_with_id(self, given: bytes) -> Topic | None:
         """Return the topic that a Kafka id stands for."""

@@ -17,7 +17,7 @@ from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.kafka.time_index import TimeIndex
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.service.call import Caller
@@ -103,12 +103,12 @@ class KafkaCall:
             raise Refusal(Reason.UNKNOWN_TOPIC, f"topic {name} does not exist")
         return topic
 
-    def place(self, name: str, partition: int) -> Place:
+    def place(self, name: str, partition: int) -> TopicPartition:
         """Return a partition of such a topic. Raises Refusal."""
         topic = self.topic(name)
         if not 0 <= partition < len(topic.partitions):
             raise Refusal.of(unknown_partition(topic, partition))
-        return Place(topic, partition)
+        return TopicPartition(topic, partition)
 
     def visible_topics(self) -> list[Topic]:
         """Return the topics that the caller may know of, by name."""

@@ -44,10 +44,10 @@ class KafkaListener(TcpListener[KafkaConnection]):
         budget: ResponseBudget,
         grants: Grants,
         certificates: Certificates | None,
-        unfit_peers: Callable[[], Awaitable[set[str]]],
+        unready_peers: Callable[[], Awaitable[set[str]]],
     ) -> None:
         assert config.kafka is not None, "this front exists only if it is configured"
-        brokers = Brokers(raft_group, config.kafka, unfit_peers)
+        brokers = Brokers(raft_group, config.kafka, unready_peers)
         self.context = ListenerContext(
             config, config.kafka, raft_group, services, budget, brokers, TimeIndex(raft_group)
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorumlog.node.machine.topics import MAX_PARTITIONS
-from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.reader import TopicPartition
 
 _FORMER_TOPIC: Final = -1
 
@@ -19,20 +19,20 @@ class Positions:
         # By topic name and partition: the topic id, and the offsets that the last response spans.
         self._last: dict[tuple[str, int], tuple[int, int, int]] = {}
 
-    def is_stale(self, place: Place, offset: int) -> bool:
+    def is_stale(self, place: TopicPartition, offset: int) -> bool:
         """Say whether a fetch at this offset continues a series that began in a former topic."""
         last = self._last.get((place.topic.name, place.number))
         if last is None or offset == place.partition.start_offset:
             return False
         return last[0] != place.topic.topic_id and last[1] <= offset <= last[2]
 
-    def record(self, place: Place, offset: int, next_offset: int) -> None:
+    def record(self, place: TopicPartition, offset: int, next_offset: int) -> None:
         """Remember a fetch."""
         topic_id = _FORMER_TOPIC if self.is_stale(place, offset) else place.topic.topic_id
         self._last[place.topic.name, place.number] = topic_id, offset, next_offset
         if len(self._last) > MAX_PARTITIONS:  # only with deleted topics; the next fetch records the others
             self._last.clear()
 
-    def forget(self, place: Place) -> None:
+    def forget(self, place: TopicPartition) -> None:
         """Accept the next fetch at any offset."""
         self._last.pop((place.topic.name, place.number), None)

@@ -13,7 +13,7 @@ from heapq import heappop, heappush
 from typing import Final, NamedTuple
 
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import MAX_BYTES, Place
+from quorumlog.node.raft_group.reader import MAX_BYTES, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto.batch import decode_checked_batch
 from quorumlog.storage.offset_index import NO_TIMESTAMP, BatchRow, Span
@@ -36,7 +36,7 @@ class TimeIndex:
         self._reader = raft_group.reader
         self._offset_indexes = raft_group.machine.offset_indexes
 
-    async def first_at(self, place: Place, timestamp_ms: int) -> TimestampedOffset | None:
+    async def first_at(self, place: TopicPartition, timestamp_ms: int) -> TimestampedOffset | None:
         """Return the first record with at least this timestamp."""
         offset, end = await self._reader.earliest(place), place.partition.next_offset
 
@@ -52,7 +52,7 @@ class TimeIndex:
             offset = file.end
         return None
 
-    async def largest(self, place: Place) -> TimestampedOffset | None:
+    async def largest(self, place: TopicPartition) -> TimestampedOffset | None:
         """Return the first record with the largest timestamp.
 
         The most promising candidate is split until it is a record: file, block, batch. Bounds may be too
@@ -80,7 +80,7 @@ class TimeIndex:
                     heappush(heap, (-block.largest_ms, block.first, "block", block))
         return None
 
-    async def _blocks(self, place: Place, file: Span) -> AsyncIterator[Span]:
+    async def _blocks(self, place: TopicPartition, file: Span) -> AsyncIterator[Span]:
         offset, largest_ms, thinned_at = file.first, NO_TIMESTAMP, place.topic.thinned_at
         while (offset := max(offset, place.partition.start_offset)) < file.end:
             await yield_now()
@@ -94,7 +94,7 @@ class TimeIndex:
             scanned, start = file._replace(largest_ms=largest_ms), place.partition.start_offset
             self._reader.look_up_now(partial(self._offset_indexes.refine, *place.key, start, scanned))
 
-    async def _rows(self, place: Place, block: Span) -> list[BatchRow]:
+    async def _rows(self, place: TopicPartition, block: Span) -> list[BatchRow]:
         rows: list[BatchRow] = []
         offset = block.first
         while (offset := max(offset, place.partition.start_offset)) < block.end:
@@ -107,7 +107,7 @@ class TimeIndex:
             offset = rows[-1].next_offset
         return rows
 
-    async def _records(self, place: Place, row: BatchRow) -> list[TimestampedOffset]:
+    async def _records(self, place: TopicPartition, row: BatchRow) -> list[TimestampedOffset]:
         if (first := max(row.base_offset, place.partition.start_offset)) >= row.next_offset:
             return []
         found: list[TimestampedOffset] = []

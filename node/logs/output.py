@@ -64,7 +64,7 @@ def event_name(logger: str, template: str) -> str:
 
 
 @dataclass(slots=True)
-class _Said:
+class _LoggedMessage:
     since: float
     record: logging.LogRecord
     repeats: int = 0
@@ -118,31 +118,31 @@ class _Folding(logging.StreamHandler[TextIO]):
     def __init__(self, stream: TextIO, clock: Callable[[], float] = time.monotonic) -> None:
         super().__init__(stream)
         self._clock = clock
-        self._said: dict[tuple[str, str], _Said] = {}  # by logger and message, the oldest first
+        self._logged: dict[tuple[str, str], _LoggedMessage] = {}  # by logger and message, the oldest first
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write the event, or count it."""
         try:
             now, key = self._clock(), (record.name, record.getMessage())
             self._end_before(now - FOLD_S)
-            said = self._said.get(key)
-            if said is not None:
-                said.repeats += 1
+            logged = self._logged.get(key)
+            if logged is not None:
+                logged.repeats += 1
                 return
-            if len(self._said) >= FOLDED_MAX:
+            if len(self._logged) >= FOLDED_MAX:
                 self._end_before(math.inf)
-            self._said[key] = _Said(now, record)
+            self._logged[key] = _LoggedMessage(now, record)
             self._write(record)
         except Exception:  # noqa: BLE001 - a mistake in a log call must not reach who made it
             self.handleError(record)
 
     def _end_before(self, moment: float) -> None:
         """Log the repeat counts of the messages that were written before this time."""
-        while self._said and (said := next(iter(self._said.values()))).since <= moment:
-            del self._said[next(iter(self._said))]
-            if said.repeats:
+        while self._logged and (logged := next(iter(self._logged.values()))).since <= moment:
+            del self._logged[next(iter(self._logged))]
+            if logged.repeats:
                 self._write(
-                    logging.makeLogRecord({**said.record.__dict__, "repeats": said.repeats, "ids": {}})
+                    logging.makeLogRecord({**logged.record.__dict__, "repeats": logged.repeats, "ids": {}})
                 )
 
     def _write(self, record: logging.LogRecord) -> None:

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.machine import access, clock_changes, current_key, settings, topics
 from quorumlog.node.machine.archive import archives, redactions
-from quorumlog.node.machine.group import groups, memberships, settles
+from quorumlog.node.machine.group import groups, job_acks, memberships
 from quorumlog.node.machine.guard import recent_keys
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.producer import producers
@@ -50,7 +50,7 @@ def tables(machine: LogMachine) -> list[Table]:
         Table("group_members", usage.members, memberships.MAX_MEMBERS),
         Table("subscription_bytes", usage.member_bytes, memberships.MAX_ALL_JOINS),
         Table("offset_metadata_bytes", usage.metadata, groups.MAX_ALL_METADATA),
-        Table("queue_acks", usage.settled, settles.MAX_ALL_SETTLED),
+        Table("queue_acks", usage.settled, job_acks.MAX_ALL_SETTLED),
         Table("users", len(machine.access.users), access.MAX_USERS),
         Table("roles", len(machine.access.roles), access.MAX_ROLES),
         Table("grants", len(machine.access.grants), access.MAX_GRANTS),

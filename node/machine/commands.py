@@ -18,14 +18,14 @@ from typing import Any, Final, TypeAlias
 from quorumlog.node.machine.appends import Appends
 from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import FeatureLevel, UnknownEntry
-from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
 from quorumlog.node.machine.result import NO_OFFSET, Appended, CommandResult, OperationResult, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 
 # An operation of a command: its handler, its message, and the position of its body in the segment's file.
 _Step: TypeAlias = tuple[Handler[Any, Any], Any, int]
-_TRANSACTION: Final = Place.TRANSACTION
+_TRANSACTION: Final = CommandPosition.TRANSACTION
 
 
 class Commands:
@@ -106,7 +106,11 @@ class Commands:
 def _check_places(steps: Sequence[_Step], context: Context) -> None:
     """Raise UnknownEntry if these operations cannot share a command; this build never proposes that."""
     places = [handler.place for handler, _, _ in steps]
-    if Place.ALONE in places or places != sorted(places) or places.count(Place.TRANSACTION) > 1:
+    if (
+        CommandPosition.ALONE in places
+        or places != sorted(places)
+        or places.count(CommandPosition.TRANSACTION) > 1
+    ):
         names = ", ".join(type(operation).__name__ for _, operation, _ in steps[:10])
         raise UnknownEntry(
             f"entry {context.raft_index}: these operations cannot be combined in one command: {names}"
@@ -125,7 +129,7 @@ def _first_results(steps: Sequence[_Step], context: Context) -> CommandResult | 
                 return None
             lost = Appended(NO_OFFSET, first.time_ms, first.raft_index, duplicate=True)  # with its topic
             return tuple([lost if result is None else result for result in results])
-    has_appends = steps[-1][0].place is Place.CHANGE
+    has_appends = steps[-1][0].place is CommandPosition.CHANGE
     return tuple(results) if has_appends and None not in results else None
 
 

@@ -31,7 +31,7 @@ def _no_result(_operation: object, _context: Context) -> None:
     return None
 
 
-class Place(IntEnum):
+class CommandPosition(IntEnum):
     """An operation's allowed position in a command. Places must ascend within a command."""
 
     ALONE = 0  # the only operation of its command
@@ -53,7 +53,7 @@ class Handler(Generic[Operation, Finding]):
 
     check: Callable[[Operation, Context], Finding | Refused]
     apply: Callable[[Operation, Finding, Context], OperationResult]
-    place: Place = Place.ALONE
+    place: CommandPosition = CommandPosition.ALONE
     body_size: Callable[[Operation], int] = _no_body  # of the operation's body, after the entry's header
     level: int = 1  # the feature level that introduced the operation
     field_levels: Mapping[str, int] = field(default_factory=dict)  # of fields that came later, by dotted name
@@ -90,7 +90,7 @@ class Part:
     def reconfigure_topic(self, topic_id: int, context: Context) -> None:
         """A topic's settings have changed."""
 
-    def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
+    def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """Drop what lies below the new start offsets of these topics' partitions."""
 
     def rewind_time(self, context: Context) -> None:

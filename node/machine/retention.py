@@ -80,7 +80,7 @@ class Retention(Part):
     def _lift(self, topics: Sequence[entry_pb2.TopicStart], context: Context) -> None:
         self._topics.move_starts(topics)
         for part in self._parts:
-            part.lift_starts([each.topic_id for each in topics], context)
+            part.advance_starts([each.topic_id for each in topics], context)
 
 
 def _write(log_start: int, snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:

@@ -12,18 +12,18 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorumlog.node.machine.state_cut import StateCut
+from quorumlog.node.machine.snapshot import SnapshotCapture
 
-LOG_PER_STATE: Final = 4  # bytes of entries for each byte of snapshot
+LOG_PER_SNAPSHOT: Final = 4  # bytes of entries for each byte of snapshot
 SEGMENTS_MAX: Final = 16  # without a snapshot: retention drops them together
 
 
-class StateInterval:
+class SnapshotInterval:
     """Tracks the log's growth since the last snapshot."""
 
     def __init__(self) -> None:
         self._previous_bytes = 0  # size of the snapshot before the newest
-        self._newest: StateCut | int = 0  # or only its size, once that is known
+        self._newest: SnapshotCapture | int = 0  # or only its size, once that is known
         self._log_bytes = 0  # since the newest snapshot
         self._segments = 0
 
@@ -36,7 +36,7 @@ class StateInterval:
         """Return whether a snapshot is due, now that a segment has ended."""
         self._log_bytes += segment_bytes
         self._segments += 1
-        is_enough = self._log_bytes >= LOG_PER_STATE * self._previous_bytes
+        is_enough = self._log_bytes >= LOG_PER_SNAPSHOT * self._previous_bytes
         return is_enough or self._segments >= SEGMENTS_MAX
 
     @property
@@ -44,12 +44,12 @@ class StateInterval:
         """The size of the newest snapshot."""
         return self._newest if isinstance(self._newest, int) else len(self._newest.to_bytes())
 
-    def made(self, cut: StateCut) -> None:
+    def made(self, capture: SnapshotCapture) -> None:
         """Record the newest snapshot."""
         self.start(self.newest_bytes, 0)
-        self._newest = cut
+        self._newest = capture
 
     def sealed(self) -> None:
         """Release the newest snapshot if it is among the segment's files that were just written."""
-        if isinstance(self._newest, StateCut) and self._newest.is_encoded:
+        if isinstance(self._newest, SnapshotCapture) and self._newest.is_encoded:
             self._newest = self.newest_bytes

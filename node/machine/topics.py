@@ -340,7 +340,7 @@ class Topics(Part):
             topic.restores = tuple(map(deepcopy, state.restores))  # or they keep the whole snapshot alive
             self._add(topic)
 
-    def thinned(self, topic_id: int, context: Context) -> None:
+    def mark_filtered(self, topic_id: int, context: Context) -> None:
         """Record that individual records of a topic were removed or restored."""
         self._by_id[topic_id].thinned_at = context.raft_index
 

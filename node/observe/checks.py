@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
-from quorumlog.node.raft_group.read_fitness import ReadFitness
+from quorumlog.node.raft_group.read_readiness import ReadReadiness
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.consensus import Consensus
 
@@ -54,14 +54,14 @@ class Report:
 class Checks:
     """The checks of one node."""
 
-    def __init__(self, consensus: Consensus, fitness: ReadFitness) -> None:
+    def __init__(self, consensus: Consensus, readiness: ReadReadiness) -> None:
         self._consensus = consensus
         self.unready = "the node is starting"  # set at start and stop; empty: it serves
         self._live: dict[str, Check] = {"ping": lambda: ""}
         self._ready: dict[str, Check] = {
             "serving": lambda: self.unready,
             "leader": self._leader,
-            "caught_up": lambda: fitness.why_unready,
+            "caught_up": lambda: readiness.why_unready,
             "member": self._member,
             "disk_space": self._disk_space,
             "data_intact": self._data_intact,

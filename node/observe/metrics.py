@@ -23,12 +23,12 @@ from prometheus_client.registry import Collector
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.observe.families import Labels, counter, gauge, histogram
 from quorumlog.node.observe.work_metrics import WorkMetrics
-from quorumlog.node.peers.status import Statuses, lag_of
+from quorumlog.node.peers.status import StatusCollector, lag_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.security.tls import Certificates
 from quorumlog.node.service.call import Caller
-from quorumlog.node.service.runner import Calls
+from quorumlog.node.service.runner import CallMetrics
 from quorumlog.node.service.services import Services
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.status import Role
@@ -55,15 +55,15 @@ class Metrics:
     def __init__(
         self,
         raft_group: RaftGroup,
-        calls: Calls,
-        statuses: Statuses,
+        calls: CallMetrics,
+        statuses: StatusCollector,
         certificates: Certificates | None,
         data: str,
         services: Services,
     ) -> None:
         """`data`: a path on the disk that the log is on."""
         self._work = WorkMetrics(raft_group.machine, services)
-        self._fitness = raft_group.fitness
+        self._readiness = raft_group.readiness
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._traffic = raft_group.reader.traffic
@@ -123,7 +123,7 @@ class Metrics:
             ("has_leader", "1 if this node knows the leader.", status.leader_id is not None),
             ("is_leader", "1 if this node is the leader.", status.role is Role.LEADER),
             ("is_voter", "1 if this node is a voter.", consensus.why_not_voting is None),
-            ("is_stale", "1 if this node is too stale to serve reads.", self._fitness.is_stale),
+            ("is_stale", "1 if this node is too stale to serve reads.", self._readiness.is_stale),
             ("term", "Current Raft term.", status.term),
             ("members", "Cluster members, including learners.", len(consensus.members)),
             ("voters", "Voting members.", sum(not each.learner for each in consensus.members.values())),
@@ -287,10 +287,10 @@ def _exposed(metric: Metric, first: int) -> bytes:
 
 
 def _bounded(topics: list[Topic]) -> list[Topic]:
-    room = PARTITIONS_MAX
+    remaining = PARTITIONS_MAX
     shown = []
     for topic in topics[:TOPICS_MAX]:
-        if len(topic.partitions) <= room:
-            room -= len(topic.partitions)
+        if len(topic.partitions) <= remaining:
+            remaining -= len(topic.partitions)
             shown.append(topic)
     return shown

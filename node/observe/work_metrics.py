@@ -17,8 +17,8 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.observe.families import Labels, counter, gauge
 from quorumlog.node.raft_group.yield_budget import sliced, yield_now
+from quorumlog.node.service.authorization import sees_all_topics
 from quorumlog.node.service.call import Caller
-from quorumlog.node.service.rights import sees_all_topics
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PREFIX
@@ -161,10 +161,10 @@ def _by_quota(
 
 
 def _bounded(groups: list[Group]) -> list[Group]:
-    room = GROUP_TOPICS_MAX
+    remaining = GROUP_TOPICS_MAX
     shown = []
     for group in groups[:GROUPS_MAX]:
-        if len(group.topics) <= room:
-            room -= len(group.topics)
+        if len(group.topics) <= remaining:
+            remaining -= len(group.topics)
             shown.append(group)
     return shown

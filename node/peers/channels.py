@@ -51,15 +51,15 @@ _RETIRING_S = 3600.0
 Credentials: TypeAlias = Callable[[], tuple[int, grpc.ChannelCredentials]]
 
 
-class Lent:
+class ChannelLease:
     """A channel lent for one stream. Give it back once the stream has ended."""
 
-    def __init__(self, channel: grpc.aio.Channel, lent: Counter[grpc.aio.Channel]) -> None:
+    def __init__(self, channel: grpc.aio.Channel, lease: Counter[grpc.aio.Channel]) -> None:
         self.channel = channel
-        self._lent = lent
-        lent[channel] += 1
+        self._lent = lease
+        lease[channel] += 1
 
-    def give_back(self) -> None:
+    def release(self) -> None:
         """Return the channel after the stream has ended or failed to start."""
         assert self._lent[self.channel] > 0, "it was given back before"
         self._lent[self.channel] -= 1
@@ -101,17 +101,17 @@ class Channels:
         channel = self.to(address)
         return channel if await self._is_ready(channel, timeout_s) else None
 
-    async def lend(self, address: str, timeout_s: float) -> Lent | None:
+    async def lend(self, address: str, timeout_s: float) -> ChannelLease | None:
         """Return a connected channel for a stream, or None on timeout; nothing was sent then."""
-        lent = Lent(self._with_room(address), self._lent)
+        lease = ChannelLease(self._with_room(address), self._lent)
         try:
-            is_ready = await self._is_ready(lent.channel, timeout_s)
+            is_ready = await self._is_ready(lease.channel, timeout_s)
         except BaseException:
-            lent.give_back()
+            lease.release()
             raise
         if not is_ready:
-            lent.give_back()
-        return lent if is_ready else None
+            lease.release()
+        return lease if is_ready else None
 
     def _with_room(self, address: str) -> grpc.aio.Channel:
         self._renew()

@@ -53,7 +53,7 @@ def decode_caller(claimed: object) -> Identity:
     return Identity(name, roles=frozenset(roles))
 
 
-def said_by_leader(error: grpc.aio.AioRpcError) -> Refusal | None:
+def leader_refusal(error: grpc.aio.AioRpcError) -> Refusal | None:
     """Return the refusal that the leader's services sent, or None if the error is not theirs."""
     for key, value in error.trailing_metadata() or ():
         if key == error_details.DETAILS_KEY and isinstance(value, bytes):
@@ -65,7 +65,7 @@ def said_by_leader(error: grpc.aio.AioRpcError) -> Refusal | None:
     return None
 
 
-def silence_of_leader(error: grpc.aio.AioRpcError, address: str) -> Refusal:
+def no_response_refusal(error: grpc.aio.AioRpcError, address: str) -> Refusal:
     """Return the refusal for a missing response: the leader may have executed the request."""
     if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
         # gRPC's own refusal (too many calls): the request did not reach the services.

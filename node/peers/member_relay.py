@@ -13,7 +13,7 @@ from contextlib import contextmanager
 import grpc
 
 from quorumlog.node.peers.channels import Channels
-from quorumlog.node.peers.forwarding import forwarded, said_by_leader
+from quorumlog.node.peers.forwarding import forwarded, leader_refusal
 from quorumlog.node.peers.router import UnaryCallable
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, Handler, StreamCall, parse
@@ -78,4 +78,4 @@ def _translated(address: str) -> Iterator[None]:
         yield
     except grpc.aio.AioRpcError as error:
         silence = Refusal(Reason.BUSY, f"the node at {address} did not respond: {error.details()}")
-        raise said_by_leader(error) or silence from error
+        raise leader_refusal(error) or silence from error

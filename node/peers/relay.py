@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import grpc
 
-from quorumlog.node.peers.forwarding import forwarded, said_by_leader, silence_of_leader
+from quorumlog.node.peers.forwarding import forwarded, leader_refusal, no_response_refusal
 from quorumlog.node.raft_group.leadership import not_leader
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
 from quorumlog.node.service.call import StreamCall
@@ -98,7 +98,7 @@ class _Relay:
                 if self._spans is not None:
                     self._spans.answered()
         except grpc.aio.AioRpcError as error:
-            refusal = said_by_leader(error) or self._meaning(silence_of_leader(error, "its client address"))
+            refusal = leader_refusal(error) or self._meaning(no_response_refusal(error, "its client address"))
             raise refusal from error
         except asyncio.CancelledError:
             if not self._is_stopped:

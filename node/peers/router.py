@@ -16,10 +16,10 @@ from typing import TypeAlias
 
 import grpc
 
-from quorumlog.node.peers.channels import Channels, Lent
-from quorumlog.node.peers.forwarding import forwarded, said_by_leader, silence_of_leader
+from quorumlog.node.peers.channels import ChannelLease, Channels
+from quorumlog.node.peers.forwarding import forwarded, leader_refusal, no_response_refusal
 from quorumlog.node.peers.relay import Relays
-from quorumlog.node.raft_group.leadership import Leadership, not_leader, rests_on_state
+from quorumlog.node.raft_group.leadership import Leadership, depends_on_state, not_leader
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
@@ -97,17 +97,17 @@ class Router:
             await self._changed.wait(seen, min(_PAUSE_S, until - loop.time()))
 
     async def relay(self, method: str, call: StreamCall, connect_s: float) -> bool:
-        lent = await self._leader_channel(call, connect_s)
-        if lent is None:
+        lease = await self._leader_channel(call, connect_s)
+        if lease is None:
             return False
         try:
             await call.accept()
-            await self._relays.run(method, lent.channel, call)
+            await self._relays.run(method, lease.channel, call)
         finally:
-            lent.give_back()
+            lease.release()
         return True
 
-    async def _leader_channel(self, call: Call, timeout_s: float) -> Lent | None:
+    async def _leader_channel(self, call: Call, timeout_s: float) -> ChannelLease | None:
         """Lend a connected channel to the leader, to relay a stream; None if this node leads."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + min(timeout_s, self._leader_wait_s)
@@ -119,11 +119,11 @@ class Router:
             if not call.may_forward and self._consensus.role is not Role.LEADER:
                 raise not_leader(self._consensus)
             if route is _Route.LEADER:
-                lent = await self._channels.lend(
+                lease = await self._channels.lend(
                     self._leader_address(), min(_CONNECT_S, deadline - loop.time())
                 )
-                if lent is not None:
-                    return lent
+                if lease is not None:
+                    return lease
             if loop.time() >= deadline:
                 raise not_leader(self._consensus)
             await self._changed.wait(seen, min(_PAUSE_S, deadline - loop.time()))
@@ -134,7 +134,7 @@ class Router:
         try:
             return await apply(left_s)
         except Refusal as refusal:
-            if rests_on_state(refusal):
+            if depends_on_state(refusal):
                 await leadership.confirm(min(left_s, self._leader_wait_s))
             raise
 
@@ -169,7 +169,7 @@ class Router:
             with nullcontext(raw) if tracer is None else tracer.forwarding(method, raw) as sent:
                 return bytes(await send(sent, timeout=left_s, metadata=forwarded(call)))
         except grpc.aio.AioRpcError as error:
-            raise said_by_leader(error) or silence_of_leader(error, address) from error
+            raise leader_refusal(error) or no_response_refusal(error, address) from error
 
     def _route(self) -> _Route:
         consensus = self._consensus

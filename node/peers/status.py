@@ -14,7 +14,7 @@ from quorumlog.node.config.node_config import Config
 from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.router import UnaryCallable
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.session import RAFT_GROUP
+from quorumlog.node.raft_group.session_tokens import RAFT_GROUP
 from quorumlog.node.service.cluster import sorted_members
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -24,7 +24,7 @@ from quorumlog.raft.base.status import PeerState, Role
 _FIGURES_S = 1.0  # how long a sample for the status page waits for a peer
 
 
-class Statuses:
+class StatusCollector:
     """Collects the status of nodes; the Cluster service knows it as StatusSource."""
 
     def __init__(
@@ -39,7 +39,7 @@ class Statuses:
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._encryption = raft_group.encryption
-        self._fitness = raft_group.fitness
+        self._readiness = raft_group.readiness
         self._external_address = str(config.external or "")
         self._channels = channels
         self._config = config
@@ -82,7 +82,7 @@ class Statuses:
             feature_level=max(levels),  # it never falls, and this node may not have applied an upgrade yet
             forwards_to_members=True,
             login_addresses={client: login for client, login in logins.items() if client and login},
-            stale=bool(self._fitness.why_unready),
+            stale=bool(self._readiness.why_unready),
             addresses=self._addresses(),
         )
 
@@ -123,7 +123,7 @@ class Statuses:
             alarms=sorted(status.alarms),
             members=sorted_members(self._consensus.members),
             not_voting=self._consensus.why_not_voting or "",
-            stale=self._fitness.why_stale,
+            stale=self._readiness.why_stale,
             cluster_id=self._machine.birth_id,
             external_address=self._external_address,
             http_address=self.http_address,
@@ -146,7 +146,7 @@ class Statuses:
         request = service_pb2.StatusRequest(local=True, with_figures=True)
         return {node_id: status.figures for node_id, status in (await self._ask_connected(request)).items()}
 
-    async def unfit_peers(self) -> set[str]:
+    async def unready_peers(self) -> set[str]:
         """Return the ids of the peers that are stale or do not respond in time."""
         found = await self._ask_connected(service_pb2.StatusRequest(local=True))
         return {node_id for node_id in self._consensus.peers if node_id not in found or found[node_id].stale}

@@ -15,14 +15,14 @@ from quorumlog.raft.base.errors import NotConfirmed, NotLeader
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.consensus import Consensus
 
-_RESTS_ON_STATE: Final = frozenset(
+_DEPENDS_ON_STATE: Final = frozenset(
     (Reason.UNKNOWN_TOPIC, Reason.UNKNOWN_PARTITION, Reason.UNKNOWN_NODE, Reason.UNKNOWN_GROUP)
 )
 
 
-def rests_on_state(error: Exception) -> bool:
+def depends_on_state(error: Exception) -> bool:
     """Return True if the error means that this node's state lacks something."""
-    return isinstance(error, Refusal) and error.refused.reason in _RESTS_ON_STATE
+    return isinstance(error, Refusal) and error.refused.reason in _DEPENDS_ON_STATE
 
 
 def not_leader(consensus: Consensus) -> NotLeader:

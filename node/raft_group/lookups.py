@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 
 from quorumlog.node.raft_group.merged import AppendTimes
-from quorumlog.node.raft_group.reader import Place, Reader
+from quorumlog.node.raft_group.reader import Reader, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
@@ -34,7 +34,7 @@ class Lookups:
         self._append_times: OrderedDict[Hashable, AppendTimes] = OrderedDict()  # least recently used first
 
     async def offset_at_time(
-        self, place: Place, time_ms: int, *, or_earlier: bool = False
+        self, place: TopicPartition, time_ms: int, *, or_earlier: bool = False
     ) -> tuple[int, int]:
         """Return the first retained offset that was appended at that time or later, and its append time.
 
@@ -92,7 +92,7 @@ class Lookups:
             kept.popitem(last=False)
         return times
 
-    async def measure(self, place: Place) -> service_pb2.PartitionMeasure:
+    async def measure(self, place: TopicPartition) -> service_pb2.PartitionMeasure:
         """Measure the stored part of a partition here. Raises Corrupt, NotHere, Refusal."""
         await yield_now()  # callers measure many partitions in a row
         measure, edges = await self._reader.look_up(partial(self._measure, place))
@@ -102,7 +102,7 @@ class Lookups:
             measure.last_append_time_ms = await self.append_time_ms(edges[-1], end - 1, backwards=True)
         return measure
 
-    async def size(self, place: Place) -> int:
+    async def size(self, place: TopicPartition) -> int:
         """Return the retained bytes of a partition here, without opening a file. Raises Corrupt, NotHere."""
         await yield_now()
         offset_indexes = self._offset_indexes
@@ -110,7 +110,7 @@ class Lookups:
             lambda: offset_indexes.sizes(*place.key, place.partition.start_offset)[0]
         )
 
-    def _measure(self, place: Place) -> tuple[service_pb2.PartitionMeasure, list[Located]]:
+    def _measure(self, place: TopicPartition) -> tuple[service_pb2.PartitionMeasure, list[Located]]:
         """Return the sizes, the first batch, and the last one unless its last record was removed."""
         self._reader.check_topic(place)
         measure = service_pb2.PartitionMeasure(partition=place.number)

@@ -52,7 +52,7 @@ def proposal_of(
     return Proposal(command_fragment(command), bodies, solo, owner, level, is_urgent=is_urgent)
 
 
-async def run_alone(
+async def propose_one(
     raft_group: RaftGroup,
     operation: entry_pb2.Operation,
     timeout_s: float,
@@ -70,7 +70,7 @@ async def run_alone(
     return committed, result
 
 
-async def run_together(
+async def propose_all(
     raft_group: RaftGroup, operations: Sequence[entry_pb2.Operation], timeout_s: float, owner: str
 ) -> Committed:
     """Replicate several operations as one atomic command.

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from quorumlog.node.logs import audit
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import is_user_topic
 from quorumlog.node.security.access import Access, Principal
@@ -156,12 +156,12 @@ class AuditTopic(logging.Handler):
         settings = entry_pb2.TopicSettings(retention_bytes=self._kept_bytes)
         if topic is None:
             creation = entry_pb2.CreateTopic(name=AUDIT_TOPIC, partitions=1, settings=settings)
-            await run_alone(
+            await propose_one(
                 self._raft_group, entry_pb2.Operation(create_topic=creation), PROPOSAL_S, solo=True
             )
         elif topic.settings.retention_bytes != self._kept_bytes:
             change = entry_pb2.ConfigureTopic(topic_id=topic.topic_id, settings=settings)
-            await run_alone(self._raft_group, entry_pb2.Operation(configure_topic=change), PROPOSAL_S)
+            await propose_one(self._raft_group, entry_pb2.Operation(configure_topic=change), PROPOSAL_S)
 
 
 def _shortened(value: object) -> object:

@@ -9,10 +9,10 @@ from quorumlog.node.config.grants import GrantTable, granted, why_allowed
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import AccessChanged
 from quorumlog.node.raft_group.freshness import WAIT_S
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
 from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.proto import entry_pb2
 from quorumlog.proto import service_pb2 as pb
@@ -49,7 +49,7 @@ class AccessService:
                 operation.set_user.expires_ms = lifetime_ms and time.time_ns() // 1_000_000 + lifetime_ms
             async with self._changing:
                 self._check(call.caller, operation, may_open=request.may_open)
-                committed, result = await run_alone(self._raft_group, operation, left_s)
+                committed, result = await propose_one(self._raft_group, operation, left_s)
             assert isinstance(result, AccessChanged), f"the result of a change is not {result!r}"
             audit("access", caller=str(call.caller.identity or ""), change=_shown(operation))
             token = token_at(self._machine, committed.index)

@@ -16,10 +16,10 @@ from quorumlog.node.config.parse import BadValue, parse_address, parse_name
 from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.inspection import QueueInspection
-from quorumlog.node.service.rights import audit_request
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -75,9 +75,9 @@ class ClusterService:
         statuses: StatusSource,
         figures: FigureService,
         config: Config,
-        look_for: Callable[[str, float], Awaitable[str]] | None = None,
+        probe_address: Callable[[str, float], Awaitable[str]] | None = None,
     ) -> None:
-        """`look_for` is reachability.why_unreachable, or None to add nodes without probing them."""
+        """`probe_address` is reachability.why_unreachable, or None to add nodes without probing them."""
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
@@ -85,7 +85,7 @@ class ClusterService:
         self._statuses = statuses
         self._figures = figures
         self._config = config
-        self._look_for = look_for
+        self._probe_address = probe_address
         self._newcomer = "", 0, 0.0  # the node that this leader added last, in which term, and when
 
     @handles(Method.STATUS)
@@ -109,8 +109,8 @@ class ClusterService:
         node_id, address = _checked(request)
 
         async def apply(left_s: float) -> bytes:
-            if self._look_for is not None and node_id not in self._consensus.members:
-                why = await self._look_for(address, min(_NEWCOMER_S, left_s / 4))
+            if self._probe_address is not None and node_id not in self._consensus.members:
+                why = await self._probe_address(address, min(_NEWCOMER_S, left_s / 4))
                 if why:
                     problem = f"{node_id} was not added: the leader cannot reach it at {address}: {why}"
                     raise Refusal(Reason.MEMBERSHIP_REFUSED, f"{problem}; start it first")
@@ -168,8 +168,8 @@ class ClusterService:
             await self._check_known(node_id, left_s / 4)
             configured = (await self._configured_addresses(left_s / 4)).get(node_id, address)
             problem = f"it is configured with {configured}" if configured != address else ""
-            if not problem and self._look_for is not None:
-                problem = await self._look_for(address, min(_NEWCOMER_S, left_s / 4))
+            if not problem and self._probe_address is not None:
+                problem = await self._probe_address(address, min(_NEWCOMER_S, left_s / 4))
             if problem:
                 problem = f"cannot find {node_id} at {address}: {problem}; start it there first"
                 raise Refusal(Reason.MEMBERSHIP_REFUSED, problem)
@@ -189,13 +189,13 @@ class ClusterService:
         It still takes part by dialling the others, but two such nodes may not find each other. Another
         spelling of a working address is harmless.
         """
-        if self._look_for is None:
+        if self._probe_address is None:
             return ""
         for name, configured in (await self._configured_addresses(left_s / 2)).items():
             member = self._consensus.members.get(name)
             if member is None or member.learner or name == stopping or member.peer_address == configured:
                 continue
-            if await self._look_for(member.peer_address, min(_TIMEOUT_S, left_s / 4)):
+            if await self._probe_address(member.peer_address, min(_TIMEOUT_S, left_s / 4)):
                 advice = f"run `quorumlog cluster set-address {name} {configured}` first"
                 return f"{name} has moved from {member.peer_address} to {configured}: {advice}"
         return ""

@@ -1,4 +1,4 @@
-"""Duties: the background tasks that a node runs only while it is the leader."""
+"""LeaderTasks: the background tasks that a node runs only while it is the leader."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from quorumlog.raft.base.status import Role
 from quorumlog.raft.consensus import Consensus
 
 
-class Duty(Protocol):
+class LeaderTask(Protocol):
     """A background task of the leader."""
 
     def lead(self) -> Coroutine[Any, Any, None]:
@@ -20,11 +20,11 @@ class Duty(Protocol):
         """Forget the state of the last term, if any. Called at once, before a cancelled task unwinds."""
 
 
-class Duties:
+class LeaderTasks:
     """Starts and cancels duties in the given order. A TaskGroup would make simulated runs unrepeatable."""
 
-    def __init__(self, consensus: Consensus, *duties: Duty) -> None:
-        self._duties = duties
+    def __init__(self, consensus: Consensus, *leader_tasks: LeaderTask) -> None:
+        self._leader_tasks = leader_tasks
         self._tasks: list[asyncio.Task[None]] = []
         consensus.on_role.append(self._on_role)
 
@@ -33,10 +33,10 @@ class Duties:
         for task in self._tasks:
             task.cancel()
         self._tasks = []
-        for duty in self._duties:
-            duty.resign()
+        for leader_task in self._leader_tasks:
+            leader_task.resign()
 
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
         self.stop()
         if role is Role.LEADER:
-            self._tasks = [asyncio.create_task(duty.lead()) for duty in self._duties]
+            self._tasks = [asyncio.create_task(leader_task.lead()) for leader_task in self._leader_tasks]

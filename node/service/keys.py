@@ -12,13 +12,13 @@ import logging
 import re
 from typing import Final
 
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.cluster import StatusSource
-from quorumlog.node.service.rights import audit_request
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import NO_KEY
@@ -53,7 +53,9 @@ class KeyService:
             if request.key_id != NO_KEY:
                 await check_members(self._statuses, use.key_id, left_s / 2)
             async with self._choosing:
-                committed, _ = await run_alone(self._raft_group, entry_pb2.Operation(use_key=use), left_s / 2)
+                committed, _ = await propose_one(
+                    self._raft_group, entry_pb2.Operation(use_key=use), left_s / 2
+                )
             token = token_at(self._raft_group.machine, committed.index)
             return service_pb2.UseKeyResponse(token=token).SerializeToString()
 
@@ -91,7 +93,7 @@ class KeyService:
         operation = entry_pb2.Operation(use_key=entry_pb2.UseKey(key_id=key_id))
         async with self._choosing:
             if self._machine.current_key.key_id is None:
-                await run_alone(self._raft_group, operation, _TIMEOUT_S)
+                await propose_one(self._raft_group, operation, _TIMEOUT_S)
 
     def _note(self, key_id: int | None, problem: str = "") -> None:
         self._encryption.first_key_id, self._encryption.why_not_first = key_id, problem

@@ -159,7 +159,7 @@ def _add_entries(answer: service_pb2.SegmentSum, log: Log, index: int) -> int:
     return index
 
 
-class StateExport:
+class SnapshotExport:
     """Exports a snapshot of the replicated state for a backup, which fetches the records separately."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
@@ -184,7 +184,7 @@ class StateExport:
             await call.write(service_pb2.StatePiece(is_leased=is_leased).SerializeToString())
             return
         await self._freshness.reached(service_pb2.CONSISTENCY_LINEARIZABLE, 0, deadline_of(call, WAIT_S))
-        state = await asyncio.to_thread(self._machine.cut().to_bytes)
+        state = await asyncio.to_thread(self._machine.capture().to_bytes)
         for position in range(0, len(state), PIECE_BYTES):
             piece = service_pb2.StatePiece(data=state[position : position + PIECE_BYTES], is_leased=is_leased)
             await call.write(piece.SerializeToString())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from quorumlog.node.raft_group.reader import Place, Reader
+from quorumlog.node.raft_group.reader import Reader, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, decode_batch
@@ -16,7 +16,7 @@ MAX_KEY_VALUES: Final = 1_000_000  # their offsets take 4 MB of an entry, and of
 _READ_BYTES: Final = 1 << 20
 
 
-async def offsets_to_redact(reader: Reader, place: Place, offset: int) -> list[int]:
+async def offsets_to_redact(reader: Reader, place: TopicPartition, offset: int) -> list[int]:
     """Return the offset and, in a compacted topic, those of all earlier records with its key.
 
     Otherwise the previous value would become the key's newest again. Raises Refusal, Corrupt.
@@ -46,7 +46,7 @@ async def offsets_to_redact(reader: Reader, place: Place, offset: int) -> list[i
 
 
 async def _fetched(
-    reader: Reader, place: Place, offset: int, max_bytes: int
+    reader: Reader, place: TopicPartition, offset: int, max_bytes: int
 ) -> tuple[list[service_pb2.FetchedBatch], int]:
     """Return batches from `offset` on, and the offset after them."""
     selected = await reader.select(place, offset, max_bytes)
@@ -54,7 +54,7 @@ async def _fetched(
     return list(response.batches), max(selected.next_offset, offset + 1)
 
 
-def _keys(place: Place, batches: list[service_pb2.FetchedBatch]) -> list[tuple[int, bytes | None]]:
+def _keys(place: TopicPartition, batches: list[service_pb2.FetchedBatch]) -> list[tuple[int, bytes | None]]:
     """Return offset and key of each record."""
     found: list[tuple[int, bytes | None]] = []
     for batch in batches:

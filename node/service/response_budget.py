@@ -80,17 +80,17 @@ class ResponseBudget:
 
     async def reserve(self, size: int) -> ResponseSlot:
         """Wait for this many bytes of buffer space. Raises Refusal (BUSY) on timeout."""
-        if not self._has_room(size):
+        if not self._has_capacity(size):
             await self._room(size)
         return self.hold(size)
 
-    def _has_room(self, size: int) -> bool:
+    def _has_capacity(self, size: int) -> bool:
         return not self.held_bytes or self.held_bytes + size <= BYTES
 
     async def _room(self, size: int) -> None:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self.write_timeout_s
-        while not self._has_room(size):
+        while not self._has_capacity(size):
             if loop.time() >= deadline_s:
                 raise Refusal(
                     Reason.BUSY,

@@ -37,7 +37,7 @@ class ListenerCall(Call, Protocol):
         """Release what the call holds. Follows `admit`, however the call ends."""
 
 
-class Calls:
+class CallMetrics:
     """Call metrics, by the short name of the method and the status code."""
 
     def __init__(self) -> None:
@@ -53,7 +53,7 @@ class CallRunner:
         self, raft_group: RaftGroup, cluster: str, handlers: dict[Method, Handler], throttle: Throttle
     ) -> None:
         self.handlers = handlers
-        self.calls = Calls()
+        self.calls = CallMetrics()
         self.is_open = True  # until the node stops
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine

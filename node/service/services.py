@@ -13,19 +13,19 @@ from quorumlog.node.service.appending.produce_stream import ProduceStreams
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import TransactService
 from quorumlog.node.service.call import Handler, WriteRouter, handlers_of
-from quorumlog.node.service.capacity_watch import CapacityWatch
-from quorumlog.node.service.clock_watch import ClockWatch
+from quorumlog.node.service.capacity_monitor import CapacityMonitor
+from quorumlog.node.service.clock_monitor import ClockMonitor
 from quorumlog.node.service.cluster import ClusterService, FigureService, StatusSource
-from quorumlog.node.service.duties import Duties
+from quorumlog.node.service.duties import LeaderTasks
 from quorumlog.node.service.fetch import FetchService
-from quorumlog.node.service.group.classic.keeper import ClassicKeeper
-from quorumlog.node.service.group.keeper import GroupKeeper
+from quorumlog.node.service.group.classic.manager import ClassicManager
+from quorumlog.node.service.group.manager import GroupManager
 from quorumlog.node.service.group.queue.inspection import QueueInspection
 from quorumlog.node.service.group.queue.lanes import DelayService
 from quorumlog.node.service.group.service import GroupService
 from quorumlog.node.service.group.session import GroupStreams
 from quorumlog.node.service.keys import KeyService
-from quorumlog.node.service.per_node import DiagnosisService, SegmentChecksums, StateExport
+from quorumlog.node.service.per_node import DiagnosisService, SegmentChecksums, SnapshotExport
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.service.settings import QuotaService, SettingsService
 from quorumlog.node.service.throttle import Throttle
@@ -43,25 +43,25 @@ class Services:
         raft_group: RaftGroup,
         router: WriteRouter,
         statuses: StatusSource,
-        look_for: Callable[[str, float], Awaitable[str]] | None = None,
+        probe_address: Callable[[str, float], Awaitable[str]] | None = None,
         to_member: Callable[[Method, Handler], Handler] | None = None,
     ) -> None:
-        """`look_for`: see ClusterService. `to_member`: see MemberRelay.routed."""
+        """`probe_address`: see ClusterService. `to_member`: see MemberRelay.routed."""
         self.throttle = throttle = Throttle(raft_group.machine)
         self.produce = ProduceService(raft_group, router, config.limits, throttle)
-        self.keeper = keeper = GroupKeeper(raft_group)
-        self.queues = QueueInspection(raft_group, keeper.queues, router)
+        self.group_manager = group_manager = GroupManager(raft_group)
+        self.queues = QueueInspection(raft_group, group_manager.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
         self.fetch = FetchService(raft_group, throttle)
         self.topics = TopicService(raft_group, router, is_auditing=config.audit_topic_bytes is not None)
         self.groups = GroupService(raft_group, router)
-        self.group_streams = GroupStreams(raft_group, keeper, router)
+        self.group_streams = GroupStreams(raft_group, group_manager, router)
         keys = KeyService(raft_group, router, statuses)
         self.cleaner = Cleaner(raft_group, config.log)
-        self.classic = ClassicKeeper(raft_group)
-        self._capacity = CapacityWatch(raft_group)
-        self.duties = Duties(
-            raft_group.consensus, keeper, keys, self.cleaner, ClockWatch(raft_group), self.classic
+        self.classic = ClassicManager(raft_group)
+        self._capacity = CapacityMonitor(raft_group)
+        self.leader_tasks = LeaderTasks(
+            raft_group.consensus, group_manager, keys, self.cleaner, ClockMonitor(raft_group), self.classic
         )
         handlers = handlers_of(
             *(self.produce, self.produce_streams, self.fetch, self.topics, keys),
@@ -69,10 +69,10 @@ class Services:
             ProducerService(raft_group, router),
             TransactService(raft_group, router, config.limits, throttle),
             ClusterService(
-                raft_group, router, statuses, FigureService(raft_group, self.queues), config, look_for
+                raft_group, router, statuses, FigureService(raft_group, self.queues), config, probe_address
             ),
             SegmentChecksums(raft_group),
-            StateExport(raft_group),
+            SnapshotExport(raft_group),
             UpgradeService(raft_group, router, statuses),
             DelayService(raft_group, router),
             DiagnosisService(config.data),
@@ -92,4 +92,4 @@ class Services:
         self.produce_streams.stop()
         self.group_streams.stop()
         self._capacity.stop()
-        self.duties.stop()
+        self.leader_tasks.stop()

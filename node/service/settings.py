@@ -13,14 +13,14 @@ from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS
 from quorumlog.node.machine.feature_level import CAPACITY_LEVEL
 from quorumlog.node.raft_group.freshness import WAIT_S
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
+from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
-from quorumlog.node.service.clock_watch import rewind
+from quorumlog.node.service.clock_monitor import rewind
 from quorumlog.node.service.group.expiry import UNUSED_MS
-from quorumlog.node.service.rights import audit_request
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -68,7 +68,7 @@ class SettingsService:
             if operation is None:
                 committed = await rewind(self._raft_group, left_s)
             else:
-                committed, _ = await run_alone(self._raft_group, operation, left_s)
+                committed, _ = await propose_one(self._raft_group, operation, left_s)
             token = token_at(self._machine, committed.index)
             return service_pb2.SetSettingResponse(token=token).SerializeToString()
 
@@ -84,7 +84,7 @@ class SettingsService:
         operation = self._operation(SYNC, value)
 
         async def apply(left_s: float) -> bytes:
-            committed, _ = await run_alone(self._raft_group, operation, left_s)
+            committed, _ = await propose_one(self._raft_group, operation, left_s)
             return service_pb2.SetSyncPolicyResponse(raft_index=committed.index).SerializeToString()
 
         return await self._router.submit(Method.SET_SYNC_POLICY, raw, call, apply)
@@ -198,7 +198,7 @@ class QuotaService:
 
         async def apply(left_s: float) -> bytes:
             operation = entry_pb2.Operation(set_quota=request.quota)
-            committed, _ = await run_alone(self._raft_group, operation, left_s)
+            committed, _ = await propose_one(self._raft_group, operation, left_s)
             return pb.SetQuotaResponse(token=token_at(self._machine, committed.index)).SerializeToString()
 
         return await self._router.submit(Method.SET_QUOTA, raw, call, apply)

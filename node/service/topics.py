@@ -9,16 +9,16 @@ from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import TopicCreated, TopicDeleted
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check_name, unknown_partition
 from quorumlog.node.raft_group.freshness import WAIT_S
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
-from quorumlog.node.raft_group.session import RAFT_GROUP, raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, raft_index_after, token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.service.authorization import require_changeable, require_topic
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.redaction import offsets_to_redact
-from quorumlog.node.service.rights import require_changeable, require_topic
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.delays import PREFIX
@@ -61,7 +61,7 @@ class TopicService:
                 creation.settings.CopyFrom(request.settings)
             operation = entry_pb2.Operation(create_topic=creation)
             # Alone in its entry: the topic's id is the entry's raft index.
-            committed, created = await run_alone(self._raft_group, operation, left_s, solo=True)
+            committed, created = await propose_one(self._raft_group, operation, left_s, solo=True)
             assert isinstance(created, TopicCreated), f"the result of a creation is not {created!r}"
             topic = self._machine.topics.with_id(created.topic_id)
             described = describe(topic) if topic is not None else _empty(request, created.topic_id)
@@ -141,7 +141,7 @@ class TopicService:
                     offsets=offsets,
                     archived_at=archived_at,
                 )
-                committed, _ = await run_alone(self._raft_group, entry_pb2.Operation(redact=redact), left_s)
+                committed, _ = await propose_one(self._raft_group, entry_pb2.Operation(redact=redact), left_s)
                 index = committed.index
             return self._answer(self._describe(topic), index)
 
@@ -165,7 +165,7 @@ class TopicService:
 
         async def apply(left_s: float) -> bytes:
             topic = self._reader.topic(name)
-            committed, _ = await run_alone(self._raft_group, change(topic), left_s)
+            committed, _ = await propose_one(self._raft_group, change(topic), left_s)
             return self._answer(self._describe(topic), committed.index)
 
         return await self._router.submit(method, raw, call, apply)
@@ -182,7 +182,7 @@ class TopicService:
             topic = self._reader.topic(request.name)
             described = describe(topic)
             operation = entry_pb2.Operation(delete_topic=entry_pb2.DeleteTopic(topic_id=topic.topic_id))
-            committed, deleted = await run_alone(self._raft_group, operation, left_s)
+            committed, deleted = await propose_one(self._raft_group, operation, left_s)
             assert isinstance(deleted, TopicDeleted), f"the result of a deletion is not {deleted!r}"
             return self._answer(described, committed.index)
 
@@ -202,7 +202,7 @@ class TopicService:
         """Return the topic as this node has it. Raises Refusal, NotConfirmed."""
         return await self._found(name, call, lambda: self._reader.topic(name))
 
-    async def find_partition(self, name: str, partition: int, call: Call) -> Place:
+    async def find_partition(self, name: str, partition: int, call: Call) -> TopicPartition:
         """Return the partition as this node has it. Raises Refusal, NotConfirmed."""
         return await self._found(name, call, lambda: self._reader.place(name, partition))
 
@@ -244,7 +244,8 @@ class TopicService:
             lambda: self._reader.topic(request.name), deadline_of(call, WAIT_S)
         )
         partitions = [
-            await self._lookups.measure(Place(topic, number)) for number in range(len(topic.partitions))
+            await self._lookups.measure(TopicPartition(topic, number))
+            for number in range(len(topic.partitions))
         ]
         return service_pb2.MeasureTopicResponse(partitions=partitions).SerializeToString()
 

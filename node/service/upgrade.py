@@ -7,7 +7,7 @@ import asyncio
 from quorumlog.node.machine.feature_level import BIRTH_ID_LEVEL
 from quorumlog.node.machine.result import LevelSet
 from quorumlog.node.raft_group.leadership import Leadership
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
@@ -79,7 +79,7 @@ class UpgradeService:
     async def _set(self, level: int, birth_id: bytes, left_s: float) -> int:
         setting = entry_pb2.SetFeatureLevel(level=level, birth_id=birth_id)
         operation = entry_pb2.Operation(set_feature_level=setting)
-        _, result = await run_alone(self._raft_group, operation, left_s)
+        _, result = await propose_one(self._raft_group, operation, left_s)
         assert isinstance(result, LevelSet), f"the result of an upgrade is not {result!r}"
         return result.level
 

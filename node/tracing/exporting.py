@@ -22,7 +22,7 @@ _PROTOCOLS: Final = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_P
 _LAST_S: Final = 2.0
 
 
-class Exporting:
+class SpanExport:
     """A running span exporter."""
 
     def __init__(self, provider: TracerProvider) -> None:
@@ -35,7 +35,7 @@ class Exporting:
         ending.join(_LAST_S)
 
 
-def export_spans(node_id: str, environment: Mapping[str, str]) -> Exporting | None:
+def export_spans(node_id: str, environment: Mapping[str, str]) -> SpanExport | None:
     """Start exporting spans, if the environment names a receiver. Log why if that fails."""
     endpoint = next((name for name in _ENDPOINTS if environment.get(name)), None)
     is_off = environment.get("OTEL_SDK_DISABLED", "").lower() == "true"
@@ -59,7 +59,7 @@ def export_spans(node_id: str, environment: Mapping[str, str]) -> Exporting | No
         logger.warning("tracing is off: invalid OpenTelemetry environment variables: %s", error)
         return None
     logger.info("sending traces to %s", environment[endpoint])
-    return Exporting(provider)
+    return SpanExport(provider)
 
 
 def _provider(node_id: str) -> TracerProvider:

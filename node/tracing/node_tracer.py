@@ -128,25 +128,25 @@ class ForwardSpans:
 
     def __init__(self, forward: Callable[[bytes], tuple[bytes, Sequence[Span]]]) -> None:
         self._forward = forward
-        self._under_way: deque[Sequence[Span]] = deque()  # an item for each request without a response
+        self._in_flight: deque[Sequence[Span]] = deque()  # an item for each request without a response
 
     def begin(self, request: bytes) -> bytes:
         """Record a request, and return it as it is sent to the leader."""
         spans: Sequence[Span] = ()
         if request.startswith(TRACES_TAG):  # else it is not worth a look at all of its bytes
             request, spans = self._forward(request)
-        self._under_way.append(spans)
+        self._in_flight.append(spans)
         return request
 
     def answered(self) -> None:
         """Record the response to the oldest request."""
-        for span in self._under_way.popleft():
+        for span in self._in_flight.popleft():
             span.end()
 
     def end(self) -> None:
         """Record that no more responses will arrive."""
-        for spans in self._under_way:
+        for spans in self._in_flight:
             for span in spans:
                 span.set_status(Status(StatusCode.ERROR, "the stream ended before the response"))
                 span.end()
-        self._under_way.clear()
+        self._in_flight.clear()

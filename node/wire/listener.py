@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from quorumlog.node.config.node_config import Config, Endpoint
-from quorumlog.node.peers.status import Statuses
+from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
@@ -31,7 +31,7 @@ class WireListener(TcpListener[NodeConnection]):
         config: Config,
         runner: CallRunner,
         budget: ResponseBudget,
-        statuses: Statuses,
+        statuses: StatusCollector,
         grants: Grants,
         certificates: Certificates | None,
     ) -> None:

@@ -21,7 +21,7 @@ from quorumlog.node.config.data_directory import ADOPTED, Identity, identity_of
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.raft_group.encryption import Encryption
-from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Reader
+from quorumlog.node.raft_group.reader import MAX_BYTES, Reader, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.files import OsFiles
@@ -69,7 +69,7 @@ class DirectoryReader:
         """Yield the batches of a partition up to an offset. Raises BackupError, StorageError."""
         found = self._machine.topics.with_id(topic.topic_id)
         assert found is not None, "it is in the state"
-        place = Place(found, partition)
+        place = TopicPartition(found, partition)
         while (offset := self._after_lost_gap(place, offset)) < end:
             try:
                 selected = await self._reader.select(place, offset, MAX_BYTES)
@@ -80,7 +80,7 @@ class DirectoryReader:
                 yield batch
             offset = selected.next_offset
 
-    def _after_lost_gap(self, place: Place, offset: int) -> int:
+    def _after_lost_gap(self, place: TopicPartition, offset: int) -> int:
         """Skip the offsets between the archive and the log, whose file release 0.1.1 dropped.
 
         It dropped only files without records. But a node that has not yet applied the move of its log's start

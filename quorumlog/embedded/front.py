@@ -13,8 +13,8 @@ from grpc_health.v1 import health_pb2
 from quorumlog.node.config.parse import Address
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.node import Listener
-from quorumlog.node.peers.status import Statuses
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.peers.status import StatusCollector
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
@@ -101,7 +101,9 @@ class LocalFront:
 
     # The node's side
 
-    def listeners(self, raft_group: RaftGroup, services: Services, statuses: Statuses) -> Sequence[Listener]:
+    def listeners(
+        self, raft_group: RaftGroup, services: Services, statuses: StatusCollector
+    ) -> Sequence[Listener]:
         """See node.Entrance."""
         self._raft_group = raft_group
         self._runner = services.runner
@@ -125,7 +127,7 @@ class LocalFront:
                 group_id=group_id, member_ids=member_ids, reason="its process exited"
             )
             with suppress(Refusal, RaftError):  # as on a full disk: then their leases run out
-                await run_alone(raft_group, entry_pb2.Operation(leave_group=leaving), _DISMISS_S)
+                await propose_one(raft_group, entry_pb2.Operation(leave_group=leaving), _DISMISS_S)
 
         groups = [group for group in raft_group.machine.groups if group.members]
         await asyncio.gather(*(dismiss(group.group_id, list(group.members)) for group in groups))

@@ -75,7 +75,7 @@ async def costs_with(directory, files):
 
 
 async def costs_of(node, addresses, times_ms):
-    log, duties, cleaner = node._parts.raft_group.log, node.services.duties, node.services.cleaner
+    log, leader_tasks, cleaner = node._parts.raft_group.log, node.services.leader_tasks, node.services.cleaner
     costs = {}
 
     async def passes(count):
@@ -90,12 +90,12 @@ async def costs_of(node, addresses, times_ms):
 
     await measure("start", partial(passes, 2))
     await measure("duty Cleaner", partial(passes, 1))
-    duties.stop()
+    leader_tasks.stop()
     await measure("Raft's upkeep", partial(asyncio.sleep, DUTY_S))
-    for duty in duties._duties:
-        if duty is not cleaner:  # it would react to the requests below
-            duties._tasks.append(asyncio.create_task(duty.lead()))
-            await measure(f"duty {type(duty).__name__}", partial(asyncio.sleep, DUTY_S))
+    for leader_task in leader_tasks._leader_tasks:
+        if leader_task is not cleaner:  # it would react to the requests below
+            leader_tasks._tasks.append(asyncio.create_task(leader_task.lead()))
+            await measure(f"duty {type(leader_task).__name__}", partial(asyncio.sleep, DUTY_S))
     routes = next(each for each in node._parts.listeners if isinstance(each, HttpListener))._handlers
     for name, request in requests(addresses, routes, times_ms).items():
         await measure(name, partial(asyncio.to_thread, request))

@@ -32,7 +32,7 @@ from quorumlog.client import (
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.group import membership
 from quorumlog.embedded.log import AsyncEmbeddedLog
-from quorumlog.node.service.group import keeper
+from quorumlog.node.service.group import manager
 from tests.support.waiting import UNIT_S, eventually
 
 ONE = TopicPartition("one", 0)
@@ -651,7 +651,7 @@ async def test_a_regular_expression_is_for_groups_and_for_text(log: AsyncEmbedde
 @pytest.fixture
 def quick_expiry(monkeypatch: pytest.MonkeyPatch) -> None:
     """Name it before `log`: a leader reads it when it begins."""
-    monkeypatch.setattr(keeper, "_EXPIRY_S", 0.02)
+    monkeypatch.setattr(manager, "_EXPIRY_S", 0.02)
 
 
 async def test_a_group_that_no_one_uses_is_deleted(quick_expiry: None, log: AsyncEmbeddedLog) -> None:

@@ -20,7 +20,7 @@ import quorumlog
 from quorumlog.client import AsyncJob, ClientClosed, GroupFenced, MissingExtra, OutcomeUnknown, WrongType
 from quorumlog.client.queue import jobs, options, reading
 from quorumlog.embedded.log import AsyncEmbeddedLog, EmbeddedLog
-from quorumlog.node.service.group.queue import keeper
+from quorumlog.node.service.group.queue import manager
 from quorumlog.proto.dead_letters import REASON_HEADER
 from tests.support.waiting import UNIT_S, eventually
 
@@ -31,7 +31,7 @@ ONCE: dict[str, Any] = {**GROUP, "max_attempts": 1, "dead_letters": "dead"}
 @pytest.fixture
 async def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[AsyncEmbeddedLog]:
     """Topic "jobs" has ten records; "dead" is empty."""
-    monkeypatch.setattr(keeper, "BACK_OFF_MS", (20, 40))
+    monkeypatch.setattr(manager, "BACK_OFF_MS", (20, 40))
     async with quorumlog.open_async(tmp_path / "log") as opened:
         await opened.create_topic("dead")
         await opened.create_topic("jobs")
@@ -361,7 +361,7 @@ async def test_a_handler_that_extends_or_settles_its_job_is_not_cancelled(log: A
 def test_a_thread_that_returns_late_has_done_its_job(
     sync_log: EmbeddedLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keeper, "BACK_OFF_MS", (600_000,))
+    monkeypatch.setattr(manager, "BACK_OFF_MS", (600_000,))
     may_return = threading.Event()
 
     def handler(job: quorumlog.Job[Any, Any]) -> None:

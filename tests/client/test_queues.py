@@ -30,7 +30,7 @@ from quorumlog.client.consumer.group import membership
 from quorumlog.client.queue.jobs import QueueJobs
 from quorumlog.embedded.log import AsyncEmbeddedLog
 from quorumlog.node.service.group import coordinator
-from quorumlog.node.service.group.queue import keeper
+from quorumlog.node.service.group.queue import manager
 from tests.support.waiting import UNIT_S, eventually
 
 IDLE: dict[str, Any] = {"group": "mail", "idle_ms": 300}
@@ -39,7 +39,7 @@ IDLE: dict[str, Any] = {"group": "mail", "idle_ms": 300}
 @pytest.fixture
 async def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[AsyncEmbeddedLog]:
     """Topic "jobs" has forty records in two partitions; "dead" and "results" are empty."""
-    monkeypatch.setattr(keeper, "BACK_OFF_MS", (20, 40))
+    monkeypatch.setattr(manager, "BACK_OFF_MS", (20, 40))
     async with quorumlog.open_async(tmp_path / "log") as opened:
         await opened.create_topic("jobs", partitions=2)
         await opened.create_topic("dead")

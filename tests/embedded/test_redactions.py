@@ -7,7 +7,7 @@ import pytest
 import quorumlog
 from quorumlog.node.cleaner import cleaner
 from quorumlog.node.machine import feature_level
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.proto import entry_pb2
 from tests.node.test_compaction import until
 
@@ -82,7 +82,7 @@ async def test_a_gap_whose_file_an_earlier_release_dropped_is_restored(log):
     dropped = entry_pb2.ArchiveTopic(
         topic_id=topic.topic_id, replaces=archived.raft_index, next_base=archived.next_base
     )
-    await run_alone(group_of(log), entry_pb2.Operation(archive_topic=dropped), 5.0)
+    await propose_one(group_of(log), entry_pb2.Operation(archive_topic=dropped), 5.0)
     await send(log, b"tea")
     assert await values(log) == [b"tea"]
 

@@ -16,12 +16,12 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.part import Parts
 from quorumlog.node.machine.topics import Topics
-from quorumlog.node.service.group.classic import keeper
+from quorumlog.node.service.group.classic import manager
 from quorumlog.node.service.group.classic.rebalance import (
     GATHER_S,
+    ClassicMember,
     GroupError,
-    Joined,
-    Participant,
+    JoinResult,
     Rebalancer,
     State,
 )
@@ -40,7 +40,7 @@ def subscription(*topics, extra=b""):
 def participant(kafka_id, instance_id="", protocols=None, on_join=None):
     protocols = {"range": subscription("t")} if protocols is None else protocols
     timeouts = SESSION_S * 1000, REBALANCE_S * 1000
-    return Participant(kafka_id, instance_id, "client", "host", "", *timeouts, protocols, on_join=on_join)
+    return ClassicMember(kafka_id, instance_id, "client", "host", "", *timeouts, protocols, on_join=on_join)
 
 
 def replicated(rebalancer):
@@ -130,7 +130,7 @@ def test_members_that_start_together_need_one_rebalance():
     assert first == second == []
     driver.wait(GATHER_S)
     members = [(name, "", subscription("t")) for name in "ab"]
-    assert (first, second) == ([Joined(1, "range", "a", members)], [Joined(1, "range", "a", [])])
+    assert (first, second) == ([JoinResult(1, "range", "a", members)], [JoinResult(1, "range", "a", [])])
 
 
 def test_no_member_gets_its_assignment_before_it_is_saved():
@@ -202,7 +202,7 @@ def test_a_leader_that_never_assigns_is_removed():
 
 def test_a_repeated_join_starts_a_rebalance_only_for_the_leader_or_with_new_metadata():
     driver = stable("a", "b")
-    assert driver.join("b") == [Joined(1, "range", "a", [])]
+    assert driver.join("b") == [JoinResult(1, "range", "a", [])]
     assert driver.sync("b") == [b"b"]
     assert driver.join("b", protocols={"range": subscription("other")}) == []
     assert stable("a", "b").join("a") == []
@@ -215,7 +215,7 @@ def test_pitfall_16_a_restarted_static_member_keeps_its_assignment_and_fences_it
     with refused("fenced_instance_id"):
         driver.group.current("b", "static", 1)
     driver.save()
-    assert joined == [Joined(1, "range", "a", [], keeps_assignment=True)]
+    assert joined == [JoinResult(1, "range", "a", [], keeps_assignment=True)]
     assert driver.sync("b2") == [b"b"]
 
 
@@ -278,7 +278,7 @@ async def test_the_keeper_removes_members_that_a_timed_out_save_adds_after_they_
     driver.join("a"), driver.wait(GATHER_S), driver.sync("a")
     saved = replicated(driver.group)
 
-    async def run_alone(_raft_group, operation, _timeout_s):
+    async def propose_one(_raft_group, operation, _timeout_s):
         log.append(operation)
         if len(log) == 1:
             driver.group.leave("a", "", driver.now_s)
@@ -288,12 +288,12 @@ async def test_the_keeper_removes_members_that_a_timed_out_save_adds_after_they_
         for member_id in operation.leave_group.member_ids:
             del group.members[member_id]
 
-    monkeypatch.setattr(keeper, "run_alone", run_alone)
-    monkeypatch.setattr(keeper, "_RETRY_S", 0)
+    monkeypatch.setattr(manager, "propose_one", propose_one)
+    monkeypatch.setattr(manager, "_RETRY_S", 0)
     groups = type("Groups", (list,), {"named": lambda _self, _name: group})()
     machine = SimpleNamespace(groups=groups, topics=Topics(Parts([])))
     consensus = SimpleNamespace(is_leader=True, on_taken_over=[])
-    classic = keeper.ClassicKeeper(SimpleNamespace(machine=machine, consensus=consensus))
+    classic = manager.ClassicManager(SimpleNamespace(machine=machine, consensus=consensus))
     leading = asyncio.create_task(classic.lead())
     await asyncio.sleep(0)
     classic.changed("g", driver.group)
@@ -362,7 +362,7 @@ class Client:
             self.waits_for = None
             if isinstance(outcome, GroupError):
                 self._failed(outcome.code)
-            elif isinstance(outcome, Joined):
+            elif isinstance(outcome, JoinResult):
                 self.kafka_id, self.joined = kafka_id, outcome
             else:
                 self.assignment = outcome

@@ -103,7 +103,7 @@ async def test_a_topic_change_and_the_next_snapshot_copy_no_idle_group(node):
     ):
         with counting("group/ownership.py") as work:
             node.one(change)
-            node.machine.cut()
+            node.machine.capture()
             assert node.machine.groups.usage.partitions == slots
         assert work.total < 50
 
@@ -136,7 +136,7 @@ def random_command(rng, machine):
 @pytest.mark.parametrize("seed", range(3))
 def test_the_state_does_not_depend_on_encoding_lookups_or_restores(tmp_path, monkeypatch, seed, level):
     monkeypatch.setattr(groups, "LEVEL_3_GROUPS", 4)
-    rng, cuts = random.Random(seed), []
+    rng, captures = random.Random(seed), []
     with (
         machine_on_log(tmp_path / "eager", segment_entries=40) as eager,
         machine_on_log(tmp_path / "lazy", segment_entries=40) as lazy,
@@ -161,8 +161,8 @@ def test_the_state_does_not_depend_on_encoding_lookups_or_restores(tmp_path, mon
                 case 3 | 4:
                     assert table.usage == Totals(eager.machine.groups).current()
                 case 5 | 6:
-                    cuts.append((lazy.machine.cut(), state))
-    assert all(cut.to_bytes() == state for cut, state in cuts)
+                    captures.append((lazy.machine.capture(), state))
+    assert all(capture.to_bytes() == state for capture, state in captures)
 
 
 def test_recent_producers_are_kept_and_old_ones_make_room(node, monkeypatch):

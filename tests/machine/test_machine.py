@@ -25,7 +25,7 @@ from quorumlog.node.machine.result import (
     TopicDeleted,
 )
 from quorumlog.node.machine.settings import Quota
-from quorumlog.node.machine.state_cut import StateCut
+from quorumlog.node.machine.snapshot import SnapshotCapture
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import encode_values
 from quorumlog.proto.reason import Reason
@@ -302,7 +302,7 @@ def test_equal_entries_give_equal_results_and_snapshots(
         leader_path, follower_path = Path(directory, "leader"), Path(directory, "follower")
         with machine_on_log(leader_path, segment_entries=segment_entries) as leader:
             follower = MachineOnLog(follower_path)
-            cuts: list[tuple[StateCut, bytes]] = []
+            captures: list[tuple[SnapshotCapture, bytes]] = []
             for number, (time_ms, several) in enumerate(entries):
                 results = leader.entry(*several, time_ms=time_ms)
                 if number in restarts:
@@ -310,8 +310,8 @@ def test_equal_entries_give_equal_results_and_snapshots(
                     follower = MachineOnLog(follower_path)
                 assert follower.take(leader.frames[-1]) == results
                 assert follower.machine.snapshot() == leader.machine.snapshot()
-                cuts.append((leader.machine.cut(), follower.machine.snapshot()))
-            assert [cut.to_bytes() for cut, _ in cuts] == [state for _, state in cuts]
+                captures.append((leader.machine.capture(), follower.machine.snapshot()))
+            assert [capture.to_bytes() for capture, _ in captures] == [state for _, state in captures]
             assert contents(follower) == contents(leader)
             follower.log.close()
 

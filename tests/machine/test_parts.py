@@ -14,7 +14,7 @@ from quorumlog.node.machine import machine as machine_module
 from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.machine.machine import PARTS
-from quorumlog.node.machine.part import Handler, Part, Parts, Place, Saved
+from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import Refused, TopicDeleted
 from quorumlog.node.machine.topics import Topics, unknown_id
 from quorumlog.proto import batch_pb2, entry_pb2
@@ -29,7 +29,7 @@ class Tally(Part):
         self.counts: dict[int, int] = {}
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"count": Handler(self._check, self._count, Place.CHANGE)}
+        return {"count": Handler(self._check, self._count, CommandPosition.CHANGE)}
 
     def forget_topic(self, topic_id: int, context: Context) -> None:
         self.counts.pop(topic_id, None)

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumlog.node.machine.group import settles
+from quorumlog.node.machine.group import job_acks
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.settled import Settled, lengths_of, runs_of
@@ -143,17 +143,17 @@ def test_records_that_were_given_up_are_counted(side: Side) -> None:
 
 
 def test_the_bounds(side: Side, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(settles, "MAX_SETTLED", 2)
+    monkeypatch.setattr(job_acks, "MAX_SETTLED", 2)
     side.settle(1, (1, 2, 1))
     assert reason(side.settle(7, (1,))) is Reason.BAD_REQUEST
     assert side.settle(2, (2,)) == RecordsSettled(0), "it fills a gap: then less is kept"
     assert side.settle(7, (1,)) == RecordsSettled(0)
     assert reason(side.settle(9, (1,))) is Reason.BAD_REQUEST
-    monkeypatch.setattr(settles, "MAX_SETTLED", 100)
-    monkeypatch.setattr(settles, "FAIR_SETTLED", 2)
-    monkeypatch.setattr(settles, "MAX_ALL_SETTLED", 2)
+    monkeypatch.setattr(job_acks, "MAX_SETTLED", 100)
+    monkeypatch.setattr(job_acks, "FAIR_SETTLED", 2)
+    monkeypatch.setattr(job_acks, "MAX_ALL_SETTLED", 2)
     assert reason(side.settle(9, (1,))) is Reason.BAD_REQUEST
-    monkeypatch.setattr(settles, "FAIR_SETTLED", 3)
+    monkeypatch.setattr(job_acks, "FAIR_SETTLED", 3)
     assert side.settle(9, (1,)) == RecordsSettled(0)
 
 

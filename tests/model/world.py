@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from functools import partial
 from unittest.mock import patch
 
-from quorumlog.node.cleaner import compaction_steps, condensing, planner
+from quorumlog.node.cleaner import compaction_steps, planner, rewrite_process
 from quorumlog.proto.deadline import Deadline
 from quorumlog.raft import consensus, engine
 from quorumlog.storage.archive.rewrite import rewrite_all
@@ -52,7 +52,7 @@ class World(asyncio.BaseEventLoop):
             (Deadline.__init__, "__defaults__", (monotonic,)),
             (engine.syncobj_module, "monotonicTime", monotonic),
             (consensus, "ThreadWorker", _Worker),
-            (condensing, "condense", self._condense),
+            (rewrite_process, "run_rewrites", self._condense),
             *(each for each in SMALLEST if each[1] in smallest),
         ):
             self._patches.enter_context(patch.object(owner, name, stand_in))

@@ -24,7 +24,7 @@ async def filled(start_node: StartNode, monkeypatch: pytest.MonkeyPatch, count: 
     now_ms = [1_000_000]
     monkeypatch.setattr("tests.support.local_consensus.time.time_ns", lambda: now_ms[0] * 1_000_000)
     node = await start_node(log__segment_entries="4")
-    node.node._parts.services.duties.stop()
+    node.node._parts.services.leader_tasks.stop()
     await node.create("orders", 2)
     for number in range(count):
         now_ms[0] += AGE_MS
@@ -177,7 +177,7 @@ async def test_a_long_log_is_looked_at_in_parts(
     start_node: StartNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each segment takes its time on the event loop, and a log may have 16,000."""
-    monkeypatch.setattr(survey, "FRONT_SEGMENTS", 2)
+    monkeypatch.setattr(survey, "OLDEST_SEGMENTS", 2)
     monkeypatch.setattr(survey, "USAGE_SEGMENTS", 3)
     node = await filled(start_node, monkeypatch, 40)
     log, opened = node.engine.log, []
@@ -187,7 +187,7 @@ async def test_a_long_log_is_looked_at_in_parts(
     surveyor = survey.Survey(node.node._parts.raft_group)
     for looks in range(1, 5):
         facts = await surveyor.look(RetentionLimits(replay_bytes=0))
-        assert [each.base for each in facts.front] == [*log.bases[:2]]
+        assert [each.base for each in facts.oldest_segments] == [*log.bases[:2]]
         assert [each.next_base for each in facts.usage] == [*log.bases[1 : 1 + 3 * looks]]
     assert opened == [*log.bases[:-1]]
 

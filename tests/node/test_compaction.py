@@ -12,8 +12,8 @@ import pytest
 import quorumlog
 from quorumlog.client import AsyncClient, DeletesMissed, InvalidRequest, ProducerRecord
 from quorumlog.node import verify
-from quorumlog.node.cleaner import cleaner, condensing, planner
-from quorumlog.node.cleaner.condensing import condense
+from quorumlog.node.cleaner import cleaner, planner, rewrite_process
+from quorumlog.node.cleaner.rewrite_process import run_rewrites
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.storage.archive.order import RewriteFailed, RewriteRequest
 from quorumlog.storage.errors import Corrupt
@@ -101,7 +101,7 @@ async def test_the_newest_record_of_each_key_stays(node: LocalNode, client: Asyn
         sent[partition] += more[partition]
     (first,) = archive.topics.values()
     await until(lambda: next(iter(archive.topics.values())).next_base > first.next_base)
-    node.node._parts.services.duties.stop()
+    node.node._parts.services.leader_tasks.stop()
     for partition in range(2):
         end = archived_end(node, partition)
         assert 0 < end <= len(sent[partition])
@@ -112,26 +112,26 @@ async def test_what_the_cleaner_does_is_counted(
     node: LocalNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stats, archive = node.node._parts.services.cleaner.stats, node.engine.log.archive
-    works = condensing.condense
+    works = rewrite_process.run_rewrites
 
     async def fail(_log, orders, _rate):
         return [RewriteFailed("no room")] * len(orders)
 
-    monkeypatch.setattr(condensing, "condense", fail)
+    monkeypatch.setattr(rewrite_process, "run_rewrites", fail)
     await client.create_topic("users", 2, cleanup="compact")
     await send(client, 60, 5, seed=1)
     await until(lambda: stats.failures > 0)
     assert (stats.read_bytes, stats.written_bytes) == (0, 0)
     assert stats.waiting_bytes > 0
     assert stats.last_pass_ms > 0, "one topic holds up no other one"
-    monkeypatch.setattr(condensing, "condense", works)
+    monkeypatch.setattr(rewrite_process, "run_rewrites", works)
     await until(lambda: stats.waiting_bytes == 0)
     assert stats.read_bytes > 0
     assert stats.written_bytes >= sum(sum(topic.sizes) for topic in archive.topics.values()) > 0
 
 
 async def test_the_process_names_a_damaged_source(node: LocalNode) -> None:
-    (damage,) = await condense(node.engine.log, [RewriteRequest(1, 0, (7,), (), 2, ((0, 1),))], 1 << 30)
+    (damage,) = await run_rewrites(node.engine.log, [RewriteRequest(1, 0, (7,), (), 2, ((0, 1),))], 1 << 30)
     assert isinstance(damage, Corrupt)
     assert (damage.file, damage.reason) == (f"{7:020}.data", "the file is missing")
 
@@ -286,7 +286,7 @@ async def test_what_is_redacted_does_not_come_back_when_a_compaction_is_undone(
             await producer.send("users", b"%d" % number, key=b"ada" if number < 20 else b"bob")
     machine: LogMachine = node.engine.machine  # type: ignore[assignment]
     await until(lambda: any(topic.before is not None for topic in machine.archives.topics.values()))
-    node.node._parts.services.duties.stop()
+    node.node._parts.services.leader_tasks.stop()
     await client.redact("users", 0, 19)
     with pytest.raises(InvalidRequest, match="no compaction to undo"):
         await client.undo_compaction("users")
@@ -317,14 +317,14 @@ async def test_a_condensing_that_ends_early_leaves_nothing(
     await send(client, 60, keys=5, seed=1)
     log = node.engine.log
     order = RewriteRequest(2, 0, (), log.bases[:-1], log.bases[-1], ((0, 99), (0, 99)))
-    condensing = asyncio.create_task(condense(log, [order], bytes_per_s=1))
+    rewriting = asyncio.create_task(run_rewrites(log, [order], bytes_per_s=1))
     directory = log.archive.directory.path
     await until(lambda: directory.exists() and bool([*directory.glob("*.tmp")]))
     if not is_there:
         directory.rename(directory.with_name("gone"))
-    condensing.cancel()
+    rewriting.cancel()
     with pytest.raises(asyncio.CancelledError):
-        await condensing
+        await rewriting
     assert not directory.exists() or [*directory.iterdir()] == []
 
 
@@ -336,7 +336,7 @@ async def test_condensing_leaves_room_for_new_records(node: LocalNode, client: A
     order = RewriteRequest(
         2, 0, (), log.bases[:-1], log.bases[-1], ((0, 99), (0, 99)), keep_free_bytes=1 << 60
     )
-    (outcome,) = await condense(log, [order], 1 << 30)
+    (outcome,) = await run_rewrites(log, [order], 1 << 30)
     assert "of disk space is free" in str(outcome)
     assert [*log.archive.directory.path.iterdir()] == []
 

@@ -19,7 +19,7 @@ from quorumlog.node.service.group import coordinator as module
 from quorumlog.node.service.group.assignors import ranges, sticky
 from quorumlog.node.service.group.coordinator import GATHER_S, GIVE_BACK_S, GONE_S, Coordinator, LeaseClock
 from quorumlog.node.service.group.expiry import expired, unused_names
-from quorumlog.node.service.group.readers import Readers
+from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.support.commands import MachineOnLog, append, create, machine_on_log, open_producer
@@ -37,42 +37,44 @@ sizes = st.dictionaries(st.integers(1, 6), st.integers(1, 12), min_size=1, max_s
 
 @given(sizes, members, st.randoms(use_true_random=False))
 def test_all_partitions_have_an_owner_and_loads_differ_by_one(
-    topics: dict[int, int], readers: list[int], dice: Any
+    topics: dict[int, int], subscribers: list[int], dice: Any
 ) -> None:
     partitions = {topic: range(count) for topic, count in topics.items()}
     before = {
-        (topic, partition): dice.choice([*readers, 99])  # one is gone
+        (topic, partition): dice.choice([*subscribers, 99])  # one is gone
         for topic, count in topics.items()
         for partition in range(count)
         if dice.random() < 0.7
     }
-    read = dict.fromkeys(topics, readers)
+    read = dict.fromkeys(topics, subscribers)
     owners = sticky(partitions, read, before)
     assert owners.keys() == {(topic, partition) for topic in topics for partition in partitions[topic]}
-    loads = Counter(dict.fromkeys(readers, 0))
+    loads = Counter(dict.fromkeys(subscribers, 0))
     loads.update(owners.values())
     assert max(loads.values()) - min(loads.values()) <= 1
     assert sticky(partitions, read, owners) == owners, "nothing moves without a reason"
     # No more moves than it takes: who has too many gives away what is too much.
-    kept = Counter(member for place, member in before.items() if member in readers)
-    least = len(owners) // len(readers)
+    kept = Counter(member for place, member in before.items() if member in subscribers)
+    least = len(owners) // len(subscribers)
     needed = sum(max(0, count - least - 1) for count in kept.values())
-    moved = sum(owners[place] != member for place, member in before.items() if member in readers)
+    moved = sum(owners[place] != member for place, member in before.items() if member in subscribers)
     assert moved <= needed + sum(count > least for count in kept.values())
 
 
 @given(sizes, members)
-def test_members_that_read_other_topics_get_those_only(topics: dict[int, int], readers: list[int]) -> None:
+def test_members_that_read_other_topics_get_those_only(
+    topics: dict[int, int], subscribers: list[int]
+) -> None:
     partitions = {topic: range(count) for topic, count in topics.items()}
-    read = {topic: [readers[number % len(readers)]] for number, topic in enumerate(topics)}
+    read = {topic: [subscribers[number % len(subscribers)]] for number, topic in enumerate(topics)}
     owners = sticky(partitions, read, {})
     assert all(member in read[topic] for (topic, _), member in owners.items())
 
 
 @given(st.integers(1, 12), members)
-def test_ranges_give_equal_numbers_of_several_topics_to_one(count: int, readers: list[int]) -> None:
+def test_ranges_give_equal_numbers_of_several_topics_to_one(count: int, subscribers: list[int]) -> None:
     partitions = {1: range(count), 2: range(count)}
-    owners = ranges(partitions, dict.fromkeys(partitions, readers), {})
+    owners = ranges(partitions, dict.fromkeys(partitions, subscribers), {})
     assert all(owners[1, number] == owners[2, number] for number in range(count))
     assert len(owners) == 2 * count
 
@@ -92,8 +94,8 @@ class Side:
         self.node = node
         self.now_s = 100.0
         machine = node.machine
-        self.readers = Readers(machine.topics)
-        self.coordinator = Coordinator(machine.groups, machine.topics, self.readers)
+        self.subscribers = Subscribers(machine.topics)
+        self.coordinator = Coordinator(machine.groups, machine.topics, self.subscribers)
         (created,) = self.do(create_group=pb.CreateGroup(name="billing"))
         self.group_id = created.group_id
         self.coordinator.start(self.now_s)
@@ -120,7 +122,7 @@ class Side:
         (joined,) = self.do(join_group=join)
         self.coordinator.changed(self.group_id, self.now_s)
         member = self.group.members[joined.member_id]
-        self.coordinator.heard(member, self.now_s)
+        self.coordinator.on_heartbeat(member, self.now_s)
         return member
 
     def step(self, seconds: float = 0.0) -> list[str]:
@@ -215,7 +217,7 @@ def test_what_is_not_given_back_is_taken(side: Side) -> None:
     two = side.join("b")
     side.step(1.0)
     for member in (one, two):
-        side.coordinator.heard(member, side.now_s + GIVE_BACK_S)
+        side.coordinator.on_heartbeat(member, side.now_s + GIVE_BACK_S)
     assert side.step(GIVE_BACK_S - 1) == []
     assert side.step(2.0) == ["take_partitions"]
     assert side.owners() == {one.member_id: 2, two.member_id: 2}
@@ -226,34 +228,34 @@ def test_who_asks_for_nothing_loses_its_partitions_if_the_group_says_so(side: Si
     side.step(1.0)
     assert side.owners() == {one.member_id: 2, two.member_id: 2}
 
-    def works(member: Member, busy_s: int) -> list[str]:
+    def on_poll_delay(member: Member, busy_s: int) -> list[str]:
         for each in (one, two):
-            side.coordinator.heard(each, side.now_s)
-        side.coordinator.works(side.group_id, member, busy_s * 1000, side.now_s)
+            side.coordinator.on_heartbeat(each, side.now_s)
+        side.coordinator.on_poll_delay(side.group_id, member, busy_s * 1000, side.now_s)
         return side.step(1.0)
 
-    assert works(one, 3_600) == [], "never, by default"
+    assert on_poll_delay(one, 3_600) == [], "never, by default"
     side.do(
         configure_group=pb.ConfigureGroup(group_id=side.group_id, settings=pb.GroupSettings(stall_ms=60_000))
     )
-    assert works(one, 59) == []
-    assert works(one, 60) == ["take_partitions", "assign_partitions"]
+    assert on_poll_delay(one, 59) == []
+    assert on_poll_delay(one, 60) == ["take_partitions", "assign_partitions"]
     assert side.owners() == {two.member_id: 4}
     assert "its program has asked for no record for 60 s" in {event.reason for event in side.group.events}
-    assert works(two, 60) == [], "there is no one else"
-    assert works(one, 0) == ["take_partitions", "assign_partitions"], (
+    assert on_poll_delay(two, 60) == [], "there is no one else"
+    assert on_poll_delay(one, 0) == ["take_partitions", "assign_partitions"], (
         "it has come back, and the other has not"
     )
     assert side.owners() == {one.member_id: 4}
-    assert works(two, 0) == ["assign_partitions"]
+    assert on_poll_delay(two, 0) == ["assign_partitions"]
 
 
 def test_a_member_that_is_silent_leaves_after_its_lease(side: Side) -> None:
     one, two = side.join("a"), side.join("b")
     side.step(1.0)
-    side.coordinator.heard(two, side.now_s)
+    side.coordinator.on_heartbeat(two, side.now_s)
     assert side.step(LEASE_S - 2) == []
-    side.coordinator.heard(two, side.now_s)
+    side.coordinator.on_heartbeat(two, side.now_s)
     assert side.step(3.0) == ["leave_group", "assign_partitions"]
     assert side.owners() == {two.member_id: 4}
     assert one.member_id not in side.group.members
@@ -289,12 +291,12 @@ def test_a_new_leader_gives_everybody_a_whole_lease(side: Side) -> None:
 def test_a_new_topic_is_given_to_those_who_named_a_pattern(side: Side) -> None:
     one = side.join("a", globs=["order*"], topics=[])
     side.step()
-    side.readers.follow(side.group_id, side.group)
+    side.subscribers.follow(side.group_id, side.group)
     side.node.one(create("other", 1))
-    assert side.readers.subscribed_to(side.node.machine.topics.created_after(1)) == []
+    assert side.subscribers.subscribed_to(side.node.machine.topics.created_after(1)) == []
     side.node.one(create("orders-eu", 2))
-    side.readers.topics_changed()
-    assert side.readers.subscribed_to(side.node.machine.topics.created_after(1)) == [side.group_id]
+    side.subscribers.topics_changed()
+    assert side.subscribers.subscribed_to(side.node.machine.topics.created_after(1)) == [side.group_id]
     side.coordinator.changed(side.group_id, side.now_s)
     assert side.step() == ["assign_partitions"]
     assert {number: set(each.owners) for number, each in side.group.topics.items()} == {

@@ -14,7 +14,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.service.group.queue import dispatcher, queue_partition
 from quorumlog.node.service.group.queue.dispatcher import HELLO_S, Dispatcher, Job
 from quorumlog.node.service.group.queue.queue_partition import Range
-from quorumlog.node.service.group.readers import Readers
+from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from tests.machine.test_groups import one
 from tests.support.commands import MachineOnLog, append, create, machine_on_log
@@ -40,7 +40,7 @@ class Side:
     def lead(self) -> None:
         """Begin anew, as another leader."""
         machine = self.node.machine
-        self.dispatcher = Dispatcher(self.group, machine.topics, Readers(machine.topics), self.now_s)
+        self.dispatcher = Dispatcher(self.group, machine.topics, Subscribers(machine.topics), self.now_s)
 
     def do(self, **operation: Any) -> Any:
         result = self.node.one(one(**operation))
@@ -88,7 +88,7 @@ class Side:
     def given(self) -> dict[int, list[tuple[int, int, int]]]:
         """Return what is handed out now: first offset, count and attempt, by member."""
         found: dict[int, list[tuple[int, int, int]]] = {}
-        for job in self.dispatcher.hand_out(self.now_s):
+        for job in self.dispatcher.dispatch(self.now_s):
             records = job.records
             found.setdefault(job.member_id, []).append((records.first, records.count, records.attempt))
         return found
@@ -129,7 +129,7 @@ def test_a_failed_record_waits_for_its_time(side: Side) -> None:
     side.now_s += 1.0
     assert side.given() == {member: [(1, 1, 2), (4, 2, 1)]}
     side.fail(1, attempts=1)
-    assert 1 in side.dispatcher.partitions[PLACE].in_hand, "that came late: the second attempt is under way"
+    assert 1 in side.dispatcher.partitions[PLACE].in_flight, "that came late: the second attempt is under way"
 
 
 def lose(side: Side, member: int, *begun: int) -> list[int]:
@@ -214,7 +214,7 @@ def test_topics_have_weights(side: Side) -> None:
     side.join("a", 1, ("jobs", "urgent"))
     order = []
     for _ in range(40):
-        ((_, place, _, records),) = side.dispatcher.hand_out(side.now_s)
+        ((_, place, _, records),) = side.dispatcher.dispatch(side.now_s)
         order.append(place[0])
         side.settle(records.first, 1, place[0])
     assert Counter(order) == {urgent: 30, 1: 10}
@@ -238,7 +238,7 @@ def test_a_busy_partition_does_not_starve_the_others(side: Side) -> None:
     for wanted in range(1, 9):
         side.dispatcher.appended((topic.topic_id, 0))
         side.dispatcher.want(member, wanted)
-        served += [job.place[1] for job in side.dispatcher.hand_out(side.now_s)]
+        served += [job.place[1] for job in side.dispatcher.dispatch(side.now_s)]
     assert served == [0, 1, 2, 0, 1, 2, 0, 2]
 
 
@@ -285,7 +285,7 @@ def test_a_member_brings_no_more_than_there_is(side: Side) -> None:
     side.lead()
     held = [Job(member, PLACE, granted_at, Range(90, 1_000, 1))]
     assert list(side.dispatcher.held(member, held, side.now_s))
-    assert len(side.dispatcher.partitions[PLACE].in_hand) <= 10
+    assert len(side.dispatcher.partitions[PLACE].in_flight) <= 10
 
 
 def test_a_pause_that_is_over_is_to_be_lifted(side: Side) -> None:
@@ -305,7 +305,7 @@ def test_patterns_leave_out_delayed_jobs_and_the_own_dead_letters(side: Side) ->
     side.do(configure_group=pb.ConfigureGroup(group_id=side.group.group_id, settings=settings))
     joining = pb.JoinGroup(group_id=side.group.group_id, uuid=b"-" * 16, globs=["*"], lease_ms=30_000)
     member = side.do(join_group=joining).member_id
-    assert Readers(side.node.machine.topics).of(side.group) == {1: [member]}
+    assert Subscribers(side.node.machine.topics).of(side.group) == {1: [member]}
 
 
 @pytest.mark.integration
@@ -359,8 +359,8 @@ def test_a_queue_whose_jobs_all_die_is_paused_and_tried(side: Side, monkeypatch:
     member = side.join("a", 10)
     side.given()
 
-    def wish() -> pb.GroupSettings | None:
-        settings = side.dispatcher.breaker.wish(side.group.settings, side.now_s)
+    def desired_settings() -> pb.GroupSettings | None:
+        settings = side.dispatcher.breaker.desired_settings(side.group.settings, side.now_s)
         if settings is not None:
             side.do(configure_group=pb.ConfigureGroup(group_id=side.group.group_id, settings=settings))
             side.dispatcher.changed(side.now_s)
@@ -368,9 +368,9 @@ def test_a_queue_whose_jobs_all_die_is_paused_and_tried(side: Side, monkeypatch:
 
     for offset in range(3):
         side.settle(offset, 1, given_up=pb.DEAD)
-    assert wish() is None
+    assert desired_settings() is None
     side.settle(3, 1, given_up=pb.DEAD)
-    first = wish()
+    first = desired_settings()
     assert first is not None
     assert first.paused_for_ms == dispatcher.PAUSE_MS
     side.settle(4, 6, given_up=pb.ENDED)
@@ -378,14 +378,14 @@ def test_a_queue_whose_jobs_all_die_is_paused_and_tried(side: Side, monkeypatch:
     side.now_s += 301
     assert side.given() == {member: [(10, 1, 1)]}, "one is tried"
     side.fail(10)
-    again = wish()
+    again = desired_settings()
     assert again is not None
     assert again.paused_for_ms != first.paused_for_ms
     assert side.given() == {}
     side.now_s += 301
     assert side.given() == {member: [(10, 1, 2)]}
     side.settle(10, 1)
-    resumed = wish()
+    resumed = desired_settings()
     assert resumed is not None
     assert resumed.paused_for_ms == 0
     assert side.given() == {member: [(11, 10, 1)]}

@@ -21,7 +21,7 @@ from quorumlog.node.config.key_source import KeyCommand, KeyFile
 from quorumlog.node.machine.guard.recent_keys import key_hash
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.security import key_watch
+from quorumlog.node.security import key_monitor
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import decode_batch, encode_values
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
@@ -168,8 +168,8 @@ async def test_an_alarm_asks_for_a_rotation_until_it_has_happened(
     tmp_path: Path, keys: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
-    monkeypatch.setattr(key_watch, "LOOK_S", 0.02)
-    monkeypatch.setattr(key_watch, "ROTATE_AT", 4)
+    monkeypatch.setattr(key_monitor, "LOOK_S", 0.02)
+    monkeypatch.setattr(key_monitor, "ROTATE_AT", 4)
 
     async def alarms_become(*expected: str) -> None:
         async with asyncio.timeout(30):
@@ -191,7 +191,7 @@ async def test_an_alarm_asks_for_a_rotation_until_it_has_happened(
 
 async def test_a_node_without_the_key_neither_serves_nor_stores(node: LocalNode, keys: str) -> None:
     await produce(node, SECRET)
-    node.node._key_watch.stop()
+    node.node._key_monitor.stop()
     node.node._parts.raft_group.encryption.keyring = NO_KEYS
     for request in (fetch(node), produce(node, SECRET)):
         with pytest.raises(grpc.aio.AioRpcError, match=f"key {id_of(OLD)} is missing"):

@@ -8,9 +8,9 @@ from kio.schema.errors import ErrorCode
 from quorumlog.client import AsyncClient, InvalidRequest
 from quorumlog.local.addresses import free_addresses
 from quorumlog.node.machine.group import groups
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
-from quorumlog.node.service.group import keeper
-from quorumlog.node.service.group.classic import keeper as classic_keeper
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
+from quorumlog.node.service.group import manager
+from quorumlog.node.service.group.classic import manager as classic_manager
 from quorumlog.node.service.group.classic import rebalance
 from quorumlog.proto import entry_pb2 as pb
 from tests.kafka.test_groups import commit, fetch_offsets, join
@@ -20,7 +20,7 @@ from tests.support.local_node import until
 
 @pytest.fixture
 async def node(start_node, monkeypatch):
-    monkeypatch.setattr(keeper, "_EXPIRY_S", 0.02)
+    monkeypatch.setattr(manager, "_EXPIRY_S", 0.02)
     return await start_node(kafka__listen=free_addresses(1)[0].client)
 
 
@@ -54,8 +54,8 @@ async def test_the_cluster_setting_expires_groups(node, client):
     ("module", "limit", "logged"),
     [
         (groups, "MAX_GROUPS", "groups: the limit of 0"),
-        (classic_keeper, "MAX_MEMBERS", "0 members in all groups"),
-        (classic_keeper, "GROUP_BYTES_MAX", "0 bytes of subscriptions in one group"),
+        (classic_manager, "MAX_MEMBERS", "0 members in all groups"),
+        (classic_manager, "GROUP_BYTES_MAX", "0 bytes of subscriptions in one group"),
         (rebalance, "MAX_MEMBERS_PER_GROUP", "0 members in one group"),
     ],
 )
@@ -79,7 +79,7 @@ async def test_an_idle_group_shows_a_trim_in_a_table_of_any_size(
     monkeypatch.setattr(groups, "LEVEL_3_GROUPS", small_table)
     group_id = node.raft_group.machine.groups.named("idle").group_id
     stopping = pb.ConfigureGroup(group_id=group_id, settings=pb.GroupSettings(on_gap=pb.GAP_STOP))
-    await run_alone(node.raft_group, pb.Operation(configure_group=stopping), PROPOSAL_S)
+    await propose_one(node.raft_group, pb.Operation(configure_group=stopping), PROPOSAL_S)
     async with client.producer() as producer:
         await producer.send("t", b"x")
     await client.trim_topic("t", 1)

@@ -71,7 +71,7 @@ async def test_a_search_finds_what_a_consumer_reads(
         await until(lambda: bool(node.engine.log.archive.topics))
     else:
         await client.trim_topic("users", 13, partition=1)
-    node.node._parts.services.duties.stop()
+    node.node._parts.services.leader_tasks.stop()
     await client.redact("users", 0, len(sent[0]) - 1)
     expected = [list(await read(client, partition)) for partition in range(2)]
     assert all(0 < len(kept) < len(each) for kept, each in zip(expected, sent, strict=True))

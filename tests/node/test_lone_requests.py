@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from quorumlog.node.security import grants
-from quorumlog.node.security.key_watch import KeyWatch
+from quorumlog.node.security.key_monitor import KeyMonitor
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import Kind
@@ -184,7 +184,7 @@ def test_grants_are_known_although_a_follower_defers_applying_again():
 async def test_the_key_watch_applies_deferred_entries_before_it_looks():
     group = Mock(is_current=False)
     group.consensus.catch_up = lambda: setattr(group, "is_current", True)
-    watch = KeyWatch(group, Mock(), None)
+    watch = KeyMonitor(group, Mock(), None)
     watch._look = AsyncMock()
     watch.start()
     await asyncio.sleep(0)

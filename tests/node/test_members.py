@@ -37,10 +37,10 @@ def looked_for(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Nodes that are to be added are there, unless a test puts in why not."""
     why: list[str] = []
 
-    async def look_for(address: str, timeout_s: float) -> str:
+    async def probe_address(address: str, timeout_s: float) -> str:
         return why[0] if why else ""
 
-    monkeypatch.setattr(assembly, "why_unreachable", look_for)
+    monkeypatch.setattr(assembly, "why_unreachable", probe_address)
     return why
 
 

@@ -8,7 +8,7 @@ from quorumlog.node.cleaner import lag, layout, planner
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
 from quorumlog.node.cleaner.plan import Piece
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.node.machine.archive.redactions import Hidden
+from quorumlog.node.machine.archive.redactions import RedactedRecords
 from quorumlog.node.machine.topics import TopicSettings
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
@@ -25,13 +25,27 @@ def topic_of(topic_id=1, start=0, **fields):
 def log_of(limits, *topics, segments=((100, 1000), (200, 3000), (300, 5000)), files=(), **fields):
     """Segments 10, 20, 30 of a size and a time; each has ten records of ten bytes of each topic."""
     topics = topics or (topic_of(),)
-    front = []
+    oldest_segments = []
     for number, (size, ms) in enumerate(segments, start=1):
         runs = [Run(each.topic_id, 0, 10 * number, 10) for each in topics]
-        front.append(Segment(10 * number, 10 * number + 10, size, ms, ms, runs))
-    facts = Facts(10_000, limits, 3, 10, front[-1].next_base, sum(each.size for each in front) + 400, 1 << 40)
+        oldest_segments.append(Segment(10 * number, 10 * number + 10, size, ms, ms, runs))
+    facts = Facts(
+        10_000,
+        limits,
+        3,
+        10,
+        oldest_segments[-1].next_base,
+        sum(each.size for each in oldest_segments) + 400,
+        1 << 40,
+    )
     by_id = {each.topic_id: each for each in topics}
-    return replace(facts, topics=by_id, front=front, files={each.sum: each for each in files}, **fields)
+    return replace(
+        facts,
+        topics=by_id,
+        oldest_segments=oldest_segments,
+        files={each.sum: each for each in files},
+        **fields,
+    )
 
 
 def file_of(sum_, end, ms=1000, size=100, next_base=10):
@@ -84,7 +98,7 @@ def test_a_young_segment_keeps_the_later_ones_and_an_empty_one_does_not():
 
 def test_segments_go_together_up_to_a_snapshot():
     facts = log_of(RetentionLimits(age_s=7))
-    facts.front[1] = facts.front[1]._replace(is_boundary=False)
+    facts.oldest_segments[1] = facts.oldest_segments[1]._replace(is_boundary=False)
     assert start_of(facts) == 20
 
 
@@ -151,7 +165,11 @@ def test_the_age_limit_takes_archived_records_but_spares_compacted_topics(settin
 
 
 def test_a_purge_ends_the_active_segment_and_then_moves_everything_before_it():
-    topics = topic_of(1, hidden=Hidden(45, {0: (5,)})), topic_of(2, settings=COMPACT), topic_of(3, start=30)
+    topics = (
+        topic_of(1, hidden=RedactedRecords(45, {0: (5,)})),
+        topic_of(2, settings=COMPACT),
+        topic_of(3, start=30),
+    )
     plan = planner.plan(log_of(RetentionLimits(), *topics, purges=[45]))
     assert (plan.rolls, plan.rewrites) == (True, [])
     facts = log_of(RetentionLimits(), *topics, purges=[25])
@@ -162,7 +180,7 @@ def test_a_purge_ends_the_active_segment_and_then_moves_everything_before_it():
 def test_a_purge_ends_the_active_segment_if_no_snapshot_follows_it():
     facts = log_of(RetentionLimits(), purges=[35], feature_level=4)
     assert not planner.plan(facts).rolls
-    facts.front[2] = facts.front[2]._replace(is_boundary=False)
+    facts.oldest_segments[2] = facts.oldest_segments[2]._replace(is_boundary=False)
     assert planner.plan(facts).rolls
 
 
@@ -179,10 +197,10 @@ def test_a_purge_waits_for_one_round_of_compactions():
 @pytest.mark.parametrize(
     ("hidden", "written"),
     [
-        (Hidden(7, {0: (4,)}), [2]),
-        (Hidden(7, {0: (2, 6)}), [1, 3]),
-        (Hidden(7, {0: (50,)}), []),
-        (Hidden(7, {}, changes_key=True), [1, 2, 3]),
+        (RedactedRecords(7, {0: (4,)}), [2]),
+        (RedactedRecords(7, {0: (2, 6)}), [1, 3]),
+        (RedactedRecords(7, {0: (50,)}), []),
+        (RedactedRecords(7, {}, changes_key=True), [1, 2, 3]),
     ],
 )
 def test_only_files_with_redacted_records_or_an_old_key_are_written_again(hidden, written):
@@ -210,7 +228,7 @@ def test_a_move_merges_tiny_files_and_leaves_large_ones():
 def test_moves_write_each_byte_at_most_four_times(size):
     files, written = [], 0
     for number in range(1, 2 + 70 * MIB // size):
-        topic, logged = topic_of(archived=archive_of(*files)), layout.Logged(20, size, 0, [number])
+        topic, logged = topic_of(archived=archive_of(*files)), layout.LoggedRecords(20, size, 0, [number])
         (piece,) = layout.moved(topic, topic.archived, {f.sum: f for f in files}, logged, 1 << 30).pieces
         merged = file_of(number, number, size=size + sum(each.size for each in piece.files))
         files[len(files) - len(piece.files) :] = [merged]
@@ -221,7 +239,7 @@ def test_moves_write_each_byte_at_most_four_times(size):
 
 def test_the_cleaner_is_behind_if_due_work_does_not_shrink_for_a_period():
     def alarms(due_bytes):
-        watch = lag.Lag()
+        watch = lag.CleanerLag()
         return [second for second in range(0, 8000, 10) if watch.problems(due_bytes(second), second)]
 
     assert alarms(lambda second: 10_000 - second) == []
@@ -239,7 +257,7 @@ def test_a_corrupt_file_stays_until_it_is_trimmed_and_holds_up_no_move():
     for start, left in ((5, None), (6, [(3, 100)]), (9, [])):
         plan = planner.plan(log_of(RetentionLimits(), topic_of(start=start, **fields), files=[intact]))
         assert (plan.releases[1].layout.parts if plan.releases else None) == left
-    redacted = topic_of(hidden=Hidden(7, {0: (1,)}), **fields)
+    redacted = topic_of(hidden=RedactedRecords(7, {0: (1,)}), **fields)
     plan = planner.plan(log_of(RetentionLimits(), redacted, files=[intact], purges=[7]))
     assert plan.blockers == ["topic t1: an archive file is corrupt"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.client import AsyncClient, InvalidRequest
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PARTITIONS
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
@@ -14,14 +14,14 @@ from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
 async def create_unchecked(node: LocalNode, name: str, partitions: int = 1) -> None:
     """Write the entry that the first release wrote for any valid name."""
     creation = entry_pb2.CreateTopic(name=name, partitions=partitions)
-    await run_alone(node.raft_group, entry_pb2.Operation(create_topic=creation), TIMEOUT_S, solo=True)
+    await propose_one(node.raft_group, entry_pb2.Operation(create_topic=creation), TIMEOUT_S, solo=True)
 
 
 @pytest.mark.parametrize("partitions", [1, PARTITIONS])
 @pytest.mark.parametrize("name", ["_audit", "_later.7", "_later.20240101", "_later.orders"])
 async def test_it_is_listed_written_read_and_deleted(node: LocalNode, name: str, partitions: int) -> None:
     await create_unchecked(node, name, partitions)
-    await node.node._parts.services.keeper._delete_lanes()
+    await node.node._parts.services.group_manager._delete_lanes()
     async with AsyncClient(node.address) as client:
         assert [await client.ensure_topic(name)] == await client.list_topics()
         await node.produce(batch_of(name))

@@ -358,10 +358,10 @@ async def test_bad_users_are_refused(node: LocalNode, ops: AsyncClient, alice: T
 
 async def test_a_snapshot_has_the_users_of_its_moment(node: LocalNode, ops: AsyncClient) -> None:
     machine = node.raft_group.machine
-    before, cut = dict(machine.access.users), machine.cut()
+    before, capture = dict(machine.access.users), machine.capture()
     await ops.delete_user("alice")
     await ops.set_password("bob", PASSWORD)
-    machine.access.load(entry_pb2.StateSnapshot.FromString(cut.to_bytes()))()
+    machine.access.load(entry_pb2.StateSnapshot.FromString(capture.to_bytes()))()
     assert machine.access.users == before
 
 

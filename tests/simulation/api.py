@@ -20,7 +20,7 @@ from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.link import refusal
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.peers.channels import Lent
+from quorumlog.node.peers.channels import ChannelLease
 from quorumlog.node.service.call import ANYONE, Handler, without_margin
 from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.proto.methods import Method
@@ -343,10 +343,10 @@ class Channels:
             return None
         return Channel(self._calls, self._loop, address)
 
-    async def lend(self, address: str, timeout_s: float) -> Lent | None:
+    async def lend(self, address: str, timeout_s: float) -> ChannelLease | None:
         """See node.channels."""
         channel: Any = await self.ready(address, timeout_s)
-        return Lent(channel, self._lent) if channel is not None else None
+        return ChannelLease(channel, self._lent) if channel is not None else None
 
 
 def rpc_error(open_call: OpenCall, error: QuorumlogError) -> grpc.aio.AioRpcError:

@@ -22,7 +22,7 @@ from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.plan import Compaction
 from quorumlog.node.config import data_directory as directory
 from quorumlog.node.machine import commands
-from quorumlog.node.machine.group import offsets, ownership, settles
+from quorumlog.node.machine.group import job_acks, offsets, ownership
 from quorumlog.node.machine.producer import producers, transactions
 from quorumlog.node.raft_group import freshness as consistency
 from quorumlog.raft import durability, membership, peers, snapshot
@@ -318,8 +318,8 @@ def _late_settles_count() -> Sequence[Patch]:
             settle.granted_at = known.granted_at[settle.partition]
         return real(self, settle, context)
 
-    real = settles.Settles._check
-    return [(settles.Settles, "_check", check)]
+    real = job_acks.JobAcks._check
+    return [(job_acks.JobAcks, "_check", check)]
 
 
 def _two_consumers_write_results() -> Sequence[Patch]:
@@ -329,8 +329,8 @@ def _two_consumers_write_results() -> Sequence[Patch]:
         settle.require_open = False
         return real(self, settle, context)
 
-    real = settles.Settles._check
-    return [(settles.Settles, "_check", check)]
+    real = job_acks.JobAcks._check
+    return [(job_acks.JobAcks, "_check", check)]
 
 
 def _tombstones_go_early() -> Sequence[Patch]:

@@ -45,7 +45,7 @@ def _facts(replica, limits):
     facts = Facts(replica.maintenance.retention.time_ms, limits, 1, bases[0], bases[-1], size, 1 << 40)
     facts.topics = {1: TopicFacts(1, "all", [0], [1])} if machine.is_read else {}
     if planner.uses_segments(facts):
-        facts.front = front = []
+        facts.oldest_segments = oldest_segments = []
         with suppress(Corrupt):
             for base, next_base in pairwise(bases):
                 if not log.has_offset_index(base):
@@ -54,7 +54,7 @@ def _facts(replica, limits):
                     log.open_offset_index(base).last_append_time_ms,
                     log.has_snapshot(next_base),
                 )
-                front.append(
+                oldest_segments.append(
                     Segment(base, next_base, log.size_of(base), 0, last_ms, [Run(1, 0, 1, 1)], has_snapshot)
                 )
                 log.report_missing_snapshot(next_base)

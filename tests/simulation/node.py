@@ -22,7 +22,7 @@ from quorumlog.node.machine.feature_level import NEWEST_LEVEL, FeatureLevel, Unk
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import CommandResult
 from quorumlog.node.peers.router import Router
-from quorumlog.node.peers.status import Statuses
+from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.services import Services
 from quorumlog.raft.base.errors import (
@@ -142,7 +142,7 @@ class Process:
     async def start(self) -> None:
         await self.consensus.start()
         if isinstance(self.machine, LogMachine):
-            self.fitness.start()
+            self.readiness.start()
 
     def _serve(self, cluster: Cluster) -> None:
         channels: Any = Channels(cluster.calls, self.loop)
@@ -150,7 +150,7 @@ class Process:
         raft_group = RaftGroup(self.consensus, self.machine, self.log, cast(Executor, None), leader_wait_s)
         self.encryption = raft_group.encryption
         self.encryption.keyring = cluster.keyring
-        self.fitness = raft_group.fitness
+        self.readiness = raft_group.readiness
         self.router = Router(raft_group, channels, LIMITS.produce_timeout_s)
         peer = SimpleNamespace(advertised=f"{self.consensus.node_id}:9651")
         log_config = SimpleNamespace(
@@ -167,7 +167,7 @@ class Process:
             log=log_config,
             audit_topic_bytes=None,
         )
-        statuses = Statuses(raft_group, channels, config, f"{self.consensus.node_id}:{CLIENT_PORT}")
+        statuses = StatusCollector(raft_group, channels, config, f"{self.consensus.node_id}:{CLIENT_PORT}")
         self.services = Services(config, raft_group, self.router, statuses)
 
 
@@ -332,7 +332,7 @@ class Node:
         self.loop.spawn(self._stop(self.process))
 
     async def _stop(self, process: Process) -> None:
-        process.fitness.stop()
+        process.readiness.stop()
         process.services.stop()
         process.router.stop()
         await process.consensus.stop()

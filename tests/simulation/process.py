@@ -24,8 +24,8 @@ from quorumlog.client.producer import sender
 from quorumlog.client.queue import jobs as queue_jobs
 from quorumlog.client.queue import sender as job_sender
 from quorumlog.client.transaction import outbox, transaction
-from quorumlog.node.cleaner import condensing
-from quorumlog.node.service.group.queue import keeper as queue_keeper
+from quorumlog.node.cleaner import rewrite_process
+from quorumlog.node.service.group.queue import manager as queue_manager
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.invariants import enforce
 from quorumlog.raft import consensus as consensus_module
@@ -152,7 +152,7 @@ class Worker:
 BATCHES_AT_ONCE: Final = 10
 
 
-async def condense(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> list[Outcome]:
+async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> list[Outcome]:
     """What a process of its own does, piece by piece in simulated time."""
     loop = get_running()
     assert isinstance(loop, NodeLoop)
@@ -177,12 +177,12 @@ async def condense(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int)
     return outcomes
 
 
-_RealCondense = condensing.condense
+_RealCondense = rewrite_process.run_rewrites
 
 
 def _condense(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> Awaitable[list[Outcome]]:
     is_simulated = isinstance(get_running(), NodeLoop)
-    return (condense if is_simulated else _RealCondense)(log, orders, bytes_per_s)
+    return (run_rewrites if is_simulated else _RealCondense)(log, orders, bytes_per_s)
 
 
 _RealWorker = consensus_module.ThreadWorker
@@ -205,7 +205,7 @@ def install() -> None:
     consensus_module.ThreadWorker = _worker  # type: ignore[assignment, misc]
     consensus_module.Replica = CountedReplica
     transport_module.Acceptor = _acceptor  # type: ignore[assignment, misc]
-    condensing.condense = _condense  # type: ignore[assignment]
+    rewrite_process.run_rewrites = _condense  # type: ignore[assignment]
     keyring.urandom = lambda size: randomness.randbytes(size)  # type: ignore[attr-defined]
     transport_module.random = randomness  # type: ignore[assignment]
     engine_module.install_time(monotonic, randomness)
@@ -213,7 +213,7 @@ def install() -> None:
     producing = producer_module, sender
     for module in (connection, stale_reads, targets, topics, outbox, transaction, *in_groups, *producing):
         module.time = clocks  # type: ignore[attr-defined]
-    connection.random = queue_keeper.random = randomness  # type: ignore[assignment]
+    connection.random = queue_manager.random = randomness  # type: ignore[assignment]
     vars(Deadline)["after"].__func__.__defaults__ = (monotonic,)
     Deadline.__init__.__defaults__ = (monotonic,)
     enforce()

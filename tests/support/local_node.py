@@ -18,7 +18,7 @@ from quorumlog.client.connection.tls import Tls
 from quorumlog.client.grpc.credentials import credentials
 from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import NodeDirectory
-from quorumlog.node.config.node_config import Config, Given, build
+from quorumlog.node.config.node_config import Config, RawSetting, build
 from quorumlog.node.config.parse import Address
 from quorumlog.node.grpc.front import GrpcListener
 from quorumlog.node.http.listener import HttpListener
@@ -45,7 +45,7 @@ def config_for(directory: Path, node_id: str = "n1", **settings: str) -> Config:
         "peer.listen": "127.0.0.1:0",
         **{key.replace("__", "."): value for key, value in settings.items()},
     }
-    return build({key: Given(value, "test") for key, value in values.items()})
+    return build({key: RawSetting(value, "test") for key, value in values.items()})
 
 
 class LocalNode:

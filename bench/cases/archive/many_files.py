@@ -19,7 +19,7 @@ from bench.run import Once, Run, Sides
 from bench.sides import Ours
 from quorumlog.client import AsyncClient
 from quorumlog.embedded import AsyncEmbeddedLog
-from quorumlog.node.cleaner import condensing
+from quorumlog.node.cleaner import rewrite_process
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import TopicFacts
 from quorumlog.node.cleaner.plan import Layout, Piece, Rewrite
@@ -114,7 +114,7 @@ async def _with_files(run: Run, count: int) -> AsyncIterator[tuple[Ours, str]]:
                 numbers = range(first, min(first + _AT_ONCE, count))
                 await write(log, [batch_of(topic, [b"%d" % number], b"") for number in numbers])
             await _end_segment(log)
-            with patch.object(condensing, "condense", _in_small_files):
+            with patch.object(rewrite_process, "run_rewrites", _in_small_files):
                 assert log._node is not None
                 raft_group = log._node._parts.raft_group
                 found = raft_group.machine.topics.named(topic)

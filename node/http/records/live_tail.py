@@ -18,7 +18,7 @@ from typing import Final
 
 from quorumlog.node.http.records.record_json import Json, record_preview
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import service_pb2
@@ -51,7 +51,7 @@ class LiveTails:
         self._stopping = True
 
     def open(
-        self, places: Sequence[Place], last: int, resume: str | None, check: Callable[[], None]
+        self, places: Sequence[TopicPartition], last: int, resume: str | None, check: Callable[[], None]
     ) -> AsyncIterator[bytes]:
         """Return the events from the `last` records on; `resume` is the id of the last event that arrived.
 
@@ -73,7 +73,7 @@ class LiveTails:
         return self._events(places, positions, check)
 
     async def _events(
-        self, places: Sequence[Place], positions: list[int], check: Callable[[], None]
+        self, places: Sequence[TopicPartition], positions: list[int], check: Callable[[], None]
     ) -> AsyncIterator[bytes]:
         self._count += 1
         deadline = asyncio.get_running_loop().time() + LIFE_S
@@ -96,7 +96,7 @@ class LiveTails:
         finally:
             self._count -= 1
 
-    async def _changed(self, places: Sequence[Place], positions: Sequence[int]) -> bool:
+    async def _changed(self, places: Sequence[TopicPartition], positions: Sequence[int]) -> bool:
         """Return True when one of the partitions has grown, False after a silence."""
         waiting = [asyncio.ensure_future(self._tails.wait(place.key, SILENCE_S)) for place in places]
         try:
@@ -109,7 +109,7 @@ class LiveTails:
                 task.cancel()
         return any(task.result() for task in done)
 
-    async def _next(self, places: Sequence[Place], positions: list[int]) -> tuple[list[Json], int]:
+    async def _next(self, places: Sequence[TopicPartition], positions: list[int]) -> tuple[list[Json], int]:
         """Return the newest records, oldest first, and how many were passed over; move `positions`."""
         by_partition: list[list[Json]] = []
         skipped = 0
@@ -127,7 +127,7 @@ class LiveTails:
         # By time, but never against the order of a partition, whatever its producers' clocks say.
         return list(heapq.merge(*by_partition, key=lambda record: record["time_ms"])), skipped
 
-    async def _read(self, place: Place, first: int, count: int) -> tuple[list[Json], int]:
+    async def _read(self, place: TopicPartition, first: int, count: int) -> tuple[list[Json], int]:
         """Return at most `count` records from `first` on, and the offset behind them."""
         selected = await self._reader.select(place, first, _READ_BYTES)
         if not selected.located:
@@ -167,7 +167,7 @@ def _decoded(partition: int, message: bytes, first: int, count: int) -> tuple[li
     return records, behind
 
 
-def _unread(place: Place, located: Located) -> Json:
+def _unread(place: TopicPartition, located: Located) -> Json:
     row = located[1]
     note = f"a batch of {row.count} records and {row.body_size} bytes is too large to show here"
     return _note(place.number, row.base_offset, row.append_time_ms, note)

@@ -17,7 +17,7 @@ from quorumlog.node.http.records.record_json import record_detail, record_previe
 from quorumlog.node.http.records.scan import Scan
 from quorumlog.node.http.records.walk import PartitionCursor
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
@@ -116,15 +116,15 @@ class RecordViews:
             self._scans -= 1
             self._throttle.owe(owner, READING, sum(walk.read_bytes for walk in walks))
 
-    async def _places(self, request: Request, viewer: Caller) -> list[Place]:
+    async def _places(self, request: Request, viewer: Caller) -> list[TopicPartition]:
         name, partition = request.path_params["topic"], query.number(request, "partition")
         if partition is not None:
             return [await self._topics.find_partition(name, partition, HttpCall(viewer))]
         topic = await self._topics.find(name, HttpCall(viewer))
-        return [Place(topic, number) for number in range(len(topic.partitions))]
+        return [TopicPartition(topic, number) for number in range(len(topic.partitions))]
 
     async def _positions(
-        self, request: Request, viewer: Caller, places: Sequence[Place], backwards: bool
+        self, request: Request, viewer: Caller, places: Sequence[TopicPartition], backwards: bool
     ) -> list[int]:
         """Return where each walk begins. A given offset or time is included in both directions."""
         topic = places[0].topic

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Place, Selection
+from quorumlog.node.raft_group.reader import Selection, TopicPartition
 from quorumlog.node.raft_group.yield_budget import TimedYieldBudget
 from quorumlog.proto import service_pb2
 
@@ -18,7 +18,9 @@ class PartitionCursor:
     The caller moves it past the records of each batch that it takes.
     """
 
-    def __init__(self, raft_group: RaftGroup, place: Place, position: int, *, backwards: bool) -> None:
+    def __init__(
+        self, raft_group: RaftGroup, place: TopicPartition, position: int, *, backwards: bool
+    ) -> None:
         self.place = place
         self.backwards = backwards
         self.read_bytes = 0

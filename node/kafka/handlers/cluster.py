@@ -10,7 +10,7 @@ from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import CLUSTER, ErrorCode
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import outcome
-from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 
 _METADATA_TOPIC: Final = "__cluster_metadata"  # Kafka's name for the Raft log
@@ -37,7 +37,9 @@ async def _directory(call: KafkaCall, request: Fields) -> Fields:
             for each in range(len(topic.partitions))
             if asked is None or each in asked.get(topic.name, ())
         ]
-        sizes = {each: await call.context.raft_group.lookups.size(Place(topic, each)) for each in numbers}
+        sizes = {
+            each: await call.context.raft_group.lookups.size(TopicPartition(topic, each)) for each in numbers
+        }
         if sizes:
             partitions = [{"partition_index": each, "partition_size": size} for each, size in sizes.items()]
             topics.append({"name": topic.name, "partitions": partitions})

@@ -89,16 +89,16 @@ def _names(resource: Fields) -> Fields:
 
 async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
     """Describe the configs of topics, or of this broker."""
-    barrier, room = ReadBarrier(call), _ENTRIES_MAX
+    barrier, remaining = ReadBarrier(call), _ENTRIES_MAX
 
     async def describe(resource: Fields) -> Fields:
-        nonlocal room
+        nonlocal remaining
         kind, name, keys = (
             resource["resource_type"],
             resource["resource_name"],
             resource["configuration_keys"],
         )
-        if room <= 0:
+        if remaining <= 0:
             raise KafkaError(ErrorCode.invalid_request, "the request names too many resources")
         if kind == _TOPIC:
             await barrier()
@@ -110,7 +110,7 @@ async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
         entries = [each for each in entries if not keys or each["name"] in keys]
         if request["include_synonyms"]:
             entries = [each | {"synonyms": [each | {"source": each["config_source"]}]} for each in entries]
-        room -= len(entries)
+        remaining -= len(entries)
         await yield_now()
         return {"configs": entries}
 

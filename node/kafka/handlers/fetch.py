@@ -15,8 +15,8 @@ from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.membership import CLIENT_ID_LENGTH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
-from quorumlog.node.raft_group.leadership import rests_on_state
-from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Selection
+from quorumlog.node.raft_group.leadership import depends_on_state
+from quorumlog.node.raft_group.reader import MAX_BYTES, Selection, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.fetch import MAX_WAIT_S
@@ -42,7 +42,7 @@ class _Wanted:
     number: int
     offset: int
     max_bytes: int
-    place: Place | None = None
+    place: TopicPartition | None = None
     error: Exception | None = None
     selected: Selection | None = None
     bounds: tuple[int, int] = (-1, -1)  # start and end, when it was selected
@@ -102,7 +102,7 @@ class _IdleFetch:
         return call.context.raft_group.tails.watch(self._keys, _left_s(call, self._wait_s))
 
 
-def _bounds(place: Place) -> tuple[int, int]:
+def _bounds(place: TopicPartition) -> tuple[int, int]:
     partition = place.partition
     return partition.start_offset, partition.next_offset
 
@@ -114,7 +114,7 @@ def _why_elsewhere(call: KafkaCall) -> Exception | None:
         return shutting_down()
     if context.raft_group.consensus.lacks_state or context.raft_group.consensus.lacks_files:
         return NotConfirmed("this node is still fetching its data")
-    if context.raft_group.fitness.is_stale and context.raft_group.consensus.role is not Role.LEADER:
+    if context.raft_group.readiness.is_stale and context.raft_group.consensus.role is not Role.LEADER:
         return NotConfirmed("this node is stale")  # the client turns to the leader, which never refuses it
     return None
 
@@ -142,7 +142,7 @@ async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
                 doubtful.append(each)
         except Exception as error:  # noqa: BLE001 - each partition has its own outcome
             each.error = error.with_traceback(None)  # thousands of frames would burden the collector
-            if rests_on_state(error) or isinstance(error, KafkaError):
+            if depends_on_state(error) or isinstance(error, KafkaError):
                 doubtful.append(each)
     return doubtful
 
@@ -166,7 +166,7 @@ async def _refuse_stale(call: KafkaCall, wanted: list[_Wanted]) -> None:
         positions.record(place, each.offset, each.offset)
 
 
-def _committed_as_owner(call: KafkaCall, place: Place) -> list[int | None]:
+def _committed_as_owner(call: KafkaCall, place: TopicPartition) -> list[int | None]:
     """Return the offsets of the groups that assign a partition to the caller. A Fetch names no member."""
     caller = call.client_id[:CLIENT_ID_LENGTH], call.client.host
     return [
@@ -199,15 +199,15 @@ async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s:
     """Select the batches to send; return the room in the response."""
     keys = {each.place.key for each in wanted if each.place is not None}
     while True:
-        room = max(0, min(request["max_bytes"], MAX_BYTES, call.share()))
-        is_ready = await _select(call, wanted, room, request["min_bytes"])
+        bytes_left = max(0, min(request["max_bytes"], MAX_BYTES, call.share()))
+        is_ready = await _select(call, wanted, bytes_left, request["min_bytes"])
         if is_ready or not keys or (left_s := _left_s(call, wait_s)) <= 0:
-            return room
+            return bytes_left
         if all(each.place is None or _bounds(each.place) == each.bounds for each in wanted):  # _select yields
             await call.context.raft_group.tails.watch(keys, min(left_s, _LOOK_S))
 
 
-async def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: int) -> bool:
+async def _select(call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_bytes: int) -> bool:
     """Return whether the response should go now."""
     size, rows, is_ready, budget = 0, 0, False, YieldBudget()
     reader, elsewhere = call.context.raft_group.reader, _why_elsewhere(call)
@@ -223,7 +223,7 @@ async def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: 
                 reader.check_offset(place, each.offset)
                 continue
             call.caller.require(place.topic.name)  # it may have lost the right while it waited
-            most = min(each.max_bytes, room - size)
+            most = min(each.max_bytes, bytes_left - size)
             selected = await reader.select(place, each.offset, max(0, most))
         except Exception as error:  # noqa: BLE001 - as above
             each.error, is_ready = error, True
@@ -238,7 +238,7 @@ async def _select(call: KafkaCall, wanted: list[_Wanted], room: int, min_bytes: 
     return is_ready or size >= min_bytes
 
 
-async def _read(call: KafkaCall, wanted: list[_Wanted], room: int) -> None:
+async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None:
     chosen = [(each, each.selected) for each in wanted if each.selected is not None]
     if not chosen:
         return
@@ -247,7 +247,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], room: int) -> None:
     for each, selected in chosen:
         try:
             found = await raft_group.reader.batches(selected)
-            most = min(each.max_bytes, room - size)
+            most = min(each.max_bytes, bytes_left - size)
             given = found, each.offset, selected.next_offset, selected.next_offset == each.bounds[1], most
             if batches.is_quick(found):
                 records = batches.framed(*given)
@@ -259,7 +259,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], room: int) -> None:
         except Exception as error:  # noqa: BLE001 - as above
             each.error = error
         else:
-            if not size or size + sum(map(len, records)) <= room:
+            if not size or size + sum(map(len, records)) <= bytes_left:
                 each.records, each.bounds = (
                     records,
                     (each.bounds[0], max(each.bounds[1], selected.next_offset)),

@@ -12,7 +12,7 @@ from quorumlog.node.kafka.handlers.membership import coordinating
 from quorumlog.node.kafka.handlers.operations import group_operations
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.yield_budget import sliced
-from quorumlog.node.service.group.classic.rebalance import Participant, Rebalancer, State
+from quorumlog.node.service.group.classic.rebalance import ClassicMember, Rebalancer, State
 from quorumlog.node.service.group.classic.subscriptions import (
     CONSUMER,
     assigned_partitions,
@@ -30,9 +30,9 @@ async def describe_groups(call: KafkaCall, request: Fields) -> Fields:
     barrier = ReadBarrier(call)
 
     async def describe(name: str) -> Fields:
-        keeper = await coordinating(call, name)
+        manager = await coordinating(call, name)
         await barrier()
-        group, rebalancer = call.context.raft_group.machine.groups.named(name), keeper.rebalancer(name)
+        group, rebalancer = call.context.raft_group.machine.groups.named(name), manager.rebalancer(name)
         with_operations = request.get("include_authorized_operations")
         entry = {
             "authorized_operations": group_operations(call.caller, name) if with_operations else NOT_REQUESTED
@@ -79,7 +79,7 @@ def _details(call: KafkaCall, group: Group, rebalancer: Rebalancer) -> Fields:
     return {"protocol_data": rebalancer.protocol if is_stable else "", "members": members}
 
 
-def _opaque(call: KafkaCall, member: Participant, rebalancer: Rebalancer) -> Fields:
+def _opaque(call: KafkaCall, member: ClassicMember, rebalancer: Rebalancer) -> Fields:
     """Return a member's metadata and assignment, unless they name a topic that the caller may not know of."""
     metadata = member.protocols[rebalancer.protocol]
     if rebalancer.protocol_type == CONSUMER:
@@ -91,16 +91,16 @@ def _opaque(call: KafkaCall, member: Participant, rebalancer: Rebalancer) -> Fie
 
 async def list_groups(call: KafkaCall, request: Fields) -> Fields:
     """List the groups that the caller may know of. Clients ask every broker, so only the leader lists any."""
-    keeper, consensus = call.context.services.classic, call.context.raft_group.consensus
-    if not await call.context.brokers.confirm() or (consensus.is_leader and not keeper.is_ready):
+    manager, consensus = call.context.services.classic, call.context.raft_group.consensus
+    if not await call.context.brokers.confirm() or (consensus.is_leader and not manager.is_ready):
         return {"error_code": ErrorCode.coordinator_load_in_progress}
     states, types = (
         {each.lower() for each in request.get(key, ())} for key in ("states_filter", "types_filter")
     )
-    if not keeper.is_ready or (types and _CLASSIC not in types):
+    if not manager.is_ready or (types and _CLASSIC not in types):
         return {}
     groups = [
-        {"group_id": group.name, "group_type": _CLASSIC} | _summary(group, keeper.rebalancer(group.name))
+        {"group_id": group.name, "group_type": _CLASSIC} | _summary(group, manager.rebalancer(group.name))
         async for group in sliced(call.context.raft_group.machine.groups, each_us=10)
         if call.caller.sees_group(group.name)
     ]
@@ -111,10 +111,10 @@ async def delete_groups(call: KafkaCall, request: Fields) -> Fields:
     """Delete groups without members."""
 
     async def delete(name: str) -> None:
-        keeper = await coordinating(call, name)
-        if keeper.rebalancer(name).members:  # those of a first rebalance are not replicated yet
+        manager = await coordinating(call, name)
+        if manager.rebalancer(name).members:  # those of a first rebalance are not replicated yet
             raise KafkaError(ErrorCode.non_empty_group)
-        await keeper.replicated(name)
+        await manager.replicated(name)
         await call.native(
             Method.DELETE_GROUP, service_pb2.DeleteGroupRequest(group=name), service_pb2.GroupChange
         )

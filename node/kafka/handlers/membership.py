@@ -19,8 +19,8 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.service.group.classic.keeper import ClassicKeeper
-from quorumlog.node.service.group.classic.rebalance import GroupError, Joined, Participant, Rebalancer
+from quorumlog.node.service.group.classic.manager import ClassicManager
+from quorumlog.node.service.group.classic.rebalance import ClassicMember, GroupError, JoinResult, Rebalancer
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 from quorumlog.node.service.group.requests import group_named, require_quota
 from quorumlog.proto import entry_pb2
@@ -47,14 +47,14 @@ async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
     return found | {"coordinators": [found | {"key": key} for key in request.get("coordinator_keys", ())]}
 
 
-async def coordinating(call: KafkaCall, name: str) -> ClassicKeeper:
+async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
     """Return the keeper, if the caller may use the group and this node coordinates. Raises otherwise."""
     call.caller.require_group(name)
-    keeper, consensus = call.context.services.classic, call.context.raft_group.consensus
-    if not keeper.is_ready and consensus.leader_id == consensus.node_id:
+    manager, consensus = call.context.services.classic, call.context.raft_group.consensus
+    if not manager.is_ready and consensus.leader_id == consensus.node_id:
         raise KafkaError(ErrorCode.coordinator_load_in_progress)
-    keeper.now_s()
-    return keeper
+    manager.now_s()
+    return manager
 
 
 def audit_operator(call: KafkaCall, name: str) -> None:
@@ -73,7 +73,9 @@ async def kafka_group(call: KafkaCall, name: str) -> Group:
     return group
 
 
-def current_member(call: KafkaCall, rebalancer: Rebalancer, request: Fields, generation: int) -> Participant:
+def current_member(
+    call: KafkaCall, rebalancer: Rebalancer, request: Fields, generation: int
+) -> ClassicMember:
     """Return the member that a request names, if it is of this generation. Raises GroupError."""
     try:
         return rebalancer.current(*_member_of(request), generation)
@@ -96,34 +98,34 @@ async def join_group(call: KafkaCall, request: Fields) -> Fields:
 
 async def _join(call: KafkaCall, request: Fields) -> Fields:
     name, is_new, protocol_type = request["group_id"], not request["member_id"], request["protocol_type"]
-    keeper = await coordinating(call, name)
+    manager = await coordinating(call, name)
     member = _participant(call, request)
     await kafka_group(call, name)
-    rebalancer = keeper.rebalancer(name)
+    rebalancer = manager.rebalancer(name)
     before = rebalancer.members.get(member.kafka_id)
-    keeper.check_room(name, before is None, member.size - (before.size if before is not None else 0))
+    manager.check_capacity(name, before is None, member.size - (before.size if before is not None else 0))
     if before is None and member.identity and not (is_new and rebalancer.has_instance(member.instance_id)):
         try:
-            count = keeper.members_of(member.identity)
+            count = manager.members_of(member.identity)
             require_quota(call.context.raft_group, member.identity, "max_members", count, "members of groups")
         except Refusal as refusal:
-            keeper.report_full(name, "group_members", refusal.refused.message)
+            manager.report_full(name, "group_members", refusal.refused.message)
             raise GroupError("group_max_size_reached") from None
     if is_new and not member.instance_id and call.version >= 4:
-        rebalancer.offer(member, protocol_type, keeper.now_s())
-        keeper.changed(name, rebalancer)
+        rebalancer.offer(member, protocol_type, manager.now_s())
+        manager.changed(name, rebalancer)
         return {"error_code": ErrorCode.member_id_required, "member_id": member.kafka_id}
     waiter = _Waiter()
     member.on_join = waiter.end
     try:
-        rebalancer.join(member, protocol_type, keeper.now_s(), is_new=is_new)
+        rebalancer.join(member, protocol_type, manager.now_s(), is_new=is_new)
     except GroupError as error:
         if error.code == "group_max_size_reached":
             problem = f"the limit of {len(rebalancer.members)} members in one group is reached"
-            keeper.report_full(name, "group_members", problem)
+            manager.report_full(name, "group_members", problem)
         raise
-    keeper.changed(name, rebalancer)
-    joined: Joined = await waiter.outcome()
+    manager.changed(name, rebalancer)
+    joined: JoinResult = await waiter.outcome()
     if was_evicted(call, name):
         call.client.evicted = "", -math.inf
     # Before version 9 a static leader that has come back can only be kept from assigning by naming another.
@@ -143,7 +145,7 @@ async def _join(call: KafkaCall, request: Fields) -> Fields:
     }
 
 
-def _participant(call: KafkaCall, request: Fields) -> Participant:
+def _participant(call: KafkaCall, request: Fields) -> ClassicMember:
     session_ms, instance_id = request["session_timeout"], request.get("group_instance_id") or ""
     if session_ms not in SESSION_MS:
         raise KafkaError(ErrorCode.invalid_session_timeout)
@@ -154,7 +156,7 @@ def _participant(call: KafkaCall, request: Fields) -> Participant:
     protocols = {each["name"]: each["metadata"] for each in request["protocols"]}
     is_consumer = request["protocol_type"] == CONSUMER
     subscribed = subscribed_topics(next(iter(protocols.values()), b"")) if is_consumer else []
-    return Participant(
+    return ClassicMember(
         request["member_id"] or f"{instance_id or client_id}-{uuid.uuid4()}",
         instance_id,
         client_id,
@@ -174,8 +176,8 @@ async def sync_group(call: KafkaCall, request: Fields) -> Fields:
 
 async def _sync(call: KafkaCall, request: Fields) -> Fields:
     name = request["group_id"]
-    keeper = await coordinating(call, name)
-    rebalancer = keeper.rebalancer(name)
+    manager = await coordinating(call, name)
+    rebalancer = manager.rebalancer(name)
     member = current_member(call, rebalancer, request, request["generation_id"])
     protocol = {"protocol_type": rebalancer.protocol_type, "protocol_name": rebalancer.protocol}
     if any(request.get(key) not in (None, value) for key, value in protocol.items()):
@@ -183,11 +185,11 @@ async def _sync(call: KafkaCall, request: Fields) -> Fields:
     assignments = {each["member_id"]: each["assignment"] for each in request["assignments"]}
     if assignments:
         replaced = sum(len(each.assignment) for each in rebalancer.members.values())
-        keeper.check_room(name, 0, sum(map(len, assignments.values())) - replaced)
+        manager.check_capacity(name, 0, sum(map(len, assignments.values())) - replaced)
     waiter = _Waiter()
-    rebalancer.sync(member, assignments, waiter.end, keeper.now_s())
+    rebalancer.sync(member, assignments, waiter.end, manager.now_s())
     if rebalancer.unsaved:
-        keeper.changed(name, rebalancer)
+        manager.changed(name, rebalancer)
     return protocol | {"assignment": await waiter.outcome()}
 
 
@@ -195,10 +197,10 @@ async def heartbeat(call: KafkaCall, request: Fields) -> Fields | list[bytes]:
     """Renew a member's session, and tell it of a rebalance."""
 
     async def beat() -> None:
-        keeper = await coordinating(call, request["group_id"])
-        rebalancer = keeper.rebalancer(request["group_id"])
+        manager = await coordinating(call, request["group_id"])
+        rebalancer = manager.rebalancer(request["group_id"])
         member = current_member(call, rebalancer, request, request["generation_id"])
-        rebalancer.heartbeat(member, keeper.now_s())
+        rebalancer.heartbeat(member, manager.now_s())
 
     return await outcome(beat(), GROUPS) or [_alive(call.response_class, call.throttled_ms)]
 
@@ -213,18 +215,18 @@ async def leave_group(call: KafkaCall, request: Fields) -> Fields:
 
     async def leave() -> Fields:
         name, members = request["group_id"], []
-        keeper = await coordinating(call, name)
+        manager = await coordinating(call, name)
         audit_operator(call, name)
-        rebalancer = keeper.rebalancer(name)
+        rebalancer = manager.rebalancer(name)
         for each in request.get("members", [request]):
             entry = {"member_id": each["member_id"], "group_instance_id": each.get("group_instance_id")}
             try:
-                rebalancer.leave(*_member_of(each), keeper.now_s())
+                rebalancer.leave(*_member_of(each), manager.now_s())
             except GroupError as error:
                 entry["error_code"] = ErrorCode[error.code]
             members.append(entry)
-        keeper.changed(name, rebalancer)
-        await keeper.replicated(name)
+        manager.changed(name, rebalancer)
+        await manager.replicated(name)
         return {"members": members} if "members" in request else members[0]
 
     return await outcome(leave(), GROUPS)

@@ -13,7 +13,7 @@ from quorumlog.node.kafka.codec.schema import Fields, fields_of
 from quorumlog.node.kafka.codec.writer import encode, encode_around
 from quorumlog.node.kafka.handlers.operations import cluster_operations, topic_operations
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
-from quorumlog.node.raft_group.leadership import rests_on_state
+from quorumlog.node.raft_group.leadership import depends_on_state
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_audit_topic
 from quorumlog.node.raft_group.yield_budget import YieldBudget
@@ -69,7 +69,7 @@ async def _find(
         return call.topic(topic.name)
     except (Refusal, RaftError, KafkaError) as error:
         code = failure(error, PARTITIONS)["error_code"]
-        is_missing = rests_on_state(error) or code == ErrorCode.unknown_topic_id
+        is_missing = depends_on_state(error) or code == ErrorCode.unknown_topic_id
         if code.retriable and not (is_missing and is_confirmed):
             code = ErrorCode.leader_not_available
         return {"name": name, "topic_id": topic_id, "error_code": code}
@@ -144,19 +144,19 @@ async def describe_topic_partitions(call: KafkaCall, request: Fields) -> Fields:
         each.name for each in call.visible_topics()
     ]
     cursor = request["cursor"] or {"topic_name": "", "partition_index": 0}
-    room, view = min(max(1, request["response_partition_limit"]), _PARTITIONS_PER_PAGE), call.view
+    remaining, view = min(max(1, request["response_partition_limit"]), _PARTITIONS_PER_PAGE), call.view
     topics: list[Fields] = []
     for name in [each for each in names if each >= cursor["topic_name"]]:
         first = max(0, cursor["partition_index"]) if name == cursor["topic_name"] else 0
-        if room <= 0:
+        if remaining <= 0:
             return {"topics": topics, "next_cursor": {"topic_name": name, "partition_index": first}}
         topic = await _find(call, name, _NO_ID, is_confirmed=is_confirmed, creates=False)
         if not isinstance(topic, Topic):
             topics.append(topic)
-            room -= 1
+            remaining -= 1
             continue
-        numbers = range(first, len(topic.partitions))[:room]
-        room -= len(numbers)
+        numbers = range(first, len(topic.partitions))[:remaining]
+        remaining -= len(numbers)
         topics.append(
             {
                 "name": name,

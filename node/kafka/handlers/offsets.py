@@ -18,8 +18,8 @@ from quorumlog.node.kafka.handlers.membership import (
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.offsets import MAX_METADATA_BYTES, METADATA_IS_FULL
-from quorumlog.node.raft_group.leadership import rests_on_state
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone, run_together
+from quorumlog.node.raft_group.leadership import depends_on_state
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_all, propose_one
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 from quorumlog.node.service.group.requests import offsets_of
@@ -53,7 +53,7 @@ async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
         try:
             place = call.place(name, number)
         except Refusal as refusal:
-            if not rests_on_state(refusal):
+            if not depends_on_state(refusal):
                 raise KafkaError(failure(refusal, PARTITIONS)["error_code"]) from None
             await barrier()
             place = call.place(name, number)
@@ -83,13 +83,13 @@ async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
 async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
     """Return the replicated member id and generation of the caller; zeros for one outside the group."""
     name, generation = request["group_id"], request["generation_id_or_member_epoch"]
-    keeper = await coordinating(call, name)
-    rebalancer, group = keeper.rebalancer(name), call.context.raft_group.machine.groups.named(name)
+    manager = await coordinating(call, name)
+    rebalancer, group = manager.rebalancer(name), call.context.raft_group.machine.groups.named(name)
     # Before it rejoins, an evicted aiokafka member commits its old positions without a generation.
     if generation < 0 and not rebalancer.members and not was_evicted(call, name):
         return 0, 0
     member = current_member(call, rebalancer, request, generation)
-    rebalancer.check_commit(member, keeper.now_s())
+    rebalancer.check_commit(member, manager.now_s())
     # Its generation may be a later one that never got an assignment: it still has that of the replicated one.
     for each in group.members.values() if group is not None else ():
         if each.kafka_id == member.kafka_id and group is not None and group.classic is not None:
@@ -102,7 +102,7 @@ async def _commit(call: KafkaCall, request: Fields, commits: list[_Commit]) -> N
     group = await kafka_group(call, request["group_id"])
     if not group.is_classic and not group.topics:  # new: its offsets follow Kafka's rules
         empty = entry_pb2.SyncGroup(group_id=group.group_id, generation=group.classic)
-        await run_alone(raft_group, entry_pb2.Operation(sync_group=empty), PROPOSAL_S)
+        await propose_one(raft_group, entry_pb2.Operation(sync_group=empty), PROPOSAL_S)
     member_id, generation = await _committer(call, request)
     operations = [
         entry_pb2.Operation(
@@ -118,7 +118,7 @@ async def _commit(call: KafkaCall, request: Fields, commits: list[_Commit]) -> N
         if (topics := offsets_of(each.offset for each in commits if each.deletes == deletes))
     ]
     try:
-        await run_together(raft_group, operations, PROPOSAL_S, call.owner)
+        await propose_all(raft_group, operations, PROPOSAL_S, call.owner)
     except Refusal as refusal:
         if METADATA_IS_FULL in refusal.refused.metadata:
             raise KafkaError(ErrorCode.offset_metadata_too_large) from None
@@ -206,5 +206,5 @@ async def _delete(call: KafkaCall, request: Fields) -> Fields:
             group_id=group.group_id, deletes=True, topics=offsets_of(offsets.values())
         )
         operation = entry_pb2.Operation(commit_offsets=deletion)
-        await run_alone(call.context.raft_group, operation, PROPOSAL_S, owner=call.owner)
+        await propose_one(call.context.raft_group, operation, PROPOSAL_S, owner=call.owner)
     return {"topics": topics}

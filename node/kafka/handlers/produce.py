@@ -22,7 +22,7 @@ from quorumlog.node.kafka.topic_configs import BATCH_BYTES
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.machine.result import Appended
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
-from quorumlog.node.raft_group.leadership import not_leader, rests_on_state
+from quorumlog.node.raft_group.leadership import depends_on_state, not_leader
 from quorumlog.node.raft_group.proposals import results_of
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import YieldBudget
@@ -90,7 +90,7 @@ class ProduceHandler:
         checked = []
         for name, each in self._given:
             outcome = self._checked(name, each)
-            if isinstance(outcome, Exception) and rests_on_state(outcome) and not is_confirmed:
+            if isinstance(outcome, Exception) and depends_on_state(outcome) and not is_confirmed:
                 is_confirmed = await call.context.brokers.confirm()
                 outcome = self._checked(name, each) if is_confirmed else NotConfirmed("no leader is known")
             checked.append(outcome)

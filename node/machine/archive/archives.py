@@ -144,7 +144,7 @@ class Archives(Part):
                 deletes_gone=present.deletes_gone, deletes_since=present.deletes_since
             )
         if change.newest_only:
-            self._topics.thinned(change.topic_id, context)
+            self._topics.mark_filtered(change.topic_id, context)
             if self._level.level >= 3 and (topic := self._topics.with_id(change.topic_id)) is not None:
                 topic.compacted_at = context.raft_index
             archived = _with_tombstones(archived, present, change, context)
@@ -179,7 +179,7 @@ class Archives(Part):
             topic = self._topics.with_id(change.topic_id)
             assert topic is not None, "it was checked"
             topic.settings = topic.settings._replace(cleanup=entry_pb2.CLEANUP_DELETE)
-            self._topics.thinned(change.topic_id, context)
+            self._topics.mark_filtered(change.topic_id, context)
         else:
             self.settle(change.topic_id)
         return TopicArchived(change.topic_id)

@@ -29,16 +29,16 @@ from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 MAX_OFFSETS: Final = 100_000  # hidden at one time: 8 bytes each in every snapshot
 
 
-class Hidden(NamedTuple):
+class RedactedRecords(NamedTuple):
     """The redacted records of one topic."""
 
     raft_index: int  # of the last entry that added some
     offsets: Mapping[int, tuple[int, ...]]  # by partition, ascending
     changes_key: bool = False
-    earlier: Hidden | None = None  # the oldest round; the fields above include it
+    earlier: RedactedRecords | None = None  # the oldest round; the fields above include it
 
     @property
-    def oldest(self) -> Hidden:
+    def oldest(self) -> RedactedRecords:
         """The round that finishes first."""
         return self.earlier or self
 
@@ -48,7 +48,7 @@ class Hidden(NamedTuple):
         return next((each.raft_index for each in (self.oldest, self) if each.changes_key), 0)
 
 
-_NOTHING: Final = Hidden(0, {})
+_NOTHING: Final = RedactedRecords(0, {})
 
 
 class Redactions(Part):
@@ -64,7 +64,7 @@ class Redactions(Part):
         self._topics = parts[Topics]
         self._archives = parts[Archives]
         self._level = parts[FeatureLevel]
-        self.topics: dict[int, Hidden] = {}
+        self.topics: dict[int, RedactedRecords] = {}
         self.deleted_before = self.deleted_ms = 0
         self._log_start = 0
         self._topics.on_deleted = self._purge
@@ -109,7 +109,7 @@ class Redactions(Part):
         if self.deleted_before < base:
             self.deleted_before = self.deleted_ms = 0
 
-    def needs_state_after(self, base: int) -> bool:
+    def needs_snapshot_after(self, base: int) -> bool:
         """Return whether a purge may have to start the log after this segment."""
         oldest = 1 if self._level.level >= CLEANER_LEVEL else base
         return bool(self.topics) or self.deleted_before >= oldest
@@ -135,12 +135,12 @@ class Redactions(Part):
         topics = {each.topic_id: _read(each) for each in snapshot.redactions}
         return partial(self._adopt, topics, snapshot)
 
-    def _adopt(self, topics: dict[int, Hidden], snapshot: entry_pb2.StateSnapshot) -> None:
+    def _adopt(self, topics: dict[int, RedactedRecords], snapshot: entry_pb2.StateSnapshot) -> None:
         self.topics = topics
         self.deleted_before, self.deleted_ms = snapshot.deleted_before, snapshot.deleted_ms
         self._log_start = snapshot.log_start
 
-    def _next_round(self, topic_id: int, context: Context) -> Hidden:
+    def _next_round(self, topic_id: int, context: Context) -> RedactedRecords:
         present = self.topics.get(topic_id)
         earlier = present.oldest if present is not None and self._level.level >= 3 else None
         return (present or _NOTHING)._replace(raft_index=context.raft_index, earlier=earlier)
@@ -191,17 +191,19 @@ class Redactions(Part):
     def _redact(self, change: entry_pb2.Redact, topic: Topic | None, context: Context) -> RecordsRedacted:
         if change.done:
             if self._finish(change.topic_id, change.through).changes_key and topic is not None:
-                self._topics.thinned(topic.topic_id, context)  # backups must not reuse files of an older key
+                self._topics.mark_filtered(
+                    topic.topic_id, context
+                )  # backups must not reuse files of an older key
             return RecordsRedacted(change.topic_id)
         assert topic is not None, "it was checked"
         hidden = self._next_round(topic.topic_id, context)
         offsets = tuple(sorted({*hidden.offsets.get(change.partition, ()), *change.offsets}))
         self.topics[topic.topic_id] = hidden._replace(offsets={**hidden.offsets, change.partition: offsets})
-        self._topics.thinned(topic.topic_id, context)
+        self._topics.mark_filtered(topic.topic_id, context)
         self._archives.settle(topic.topic_id)  # records removed by a compaction have the same keys
         return RecordsRedacted(topic.topic_id)
 
-    def _finish(self, topic_id: int, through: int) -> Hidden:
+    def _finish(self, topic_id: int, through: int) -> RedactedRecords:
         """Remove and return the finished round."""
         hidden = self.topics.pop(topic_id)
         done = hidden.earlier
@@ -211,18 +213,20 @@ class Redactions(Part):
             partition: tuple(sorted({*offsets} - {*done.offsets.get(partition, ())}))
             for partition, offsets in hidden.offsets.items()
         }
-        self.topics[topic_id] = Hidden(hidden.raft_index, left, hidden.changes_key and not done.changes_key)
+        self.topics[topic_id] = RedactedRecords(
+            hidden.raft_index, left, hidden.changes_key and not done.changes_key
+        )
         return done
 
 
-def _read(state: entry_pb2.RedactedTopic) -> Hidden:
+def _read(state: entry_pb2.RedactedTopic) -> RedactedRecords:
     offsets = {part.partition: tuple(part.offsets) for part in state.partitions}
     earlier = _read(state.earlier) if state.HasField("earlier") else None
-    return Hidden(state.raft_index, offsets, state.changes_key, earlier)
+    return RedactedRecords(state.raft_index, offsets, state.changes_key, earlier)
 
 
 def _write(
-    topics: Mapping[int, Hidden],
+    topics: Mapping[int, RedactedRecords],
     deleted_before: int,
     deleted_ms: int,
     snapshot: entry_pb2.StateSnapshot,
@@ -233,7 +237,7 @@ def _write(
     return ()
 
 
-def _fill(state: entry_pb2.RedactedTopic, hidden: Hidden) -> None:
+def _fill(state: entry_pb2.RedactedTopic, hidden: RedactedRecords) -> None:
     state.raft_index, state.changes_key = hidden.raft_index, hidden.changes_key
     for partition, offsets in sorted(hidden.offsets.items()):
         state.partitions.add(partition=partition, offsets=offsets)

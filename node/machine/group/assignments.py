@@ -50,7 +50,7 @@ class Assignments(Part):
             refused = self._why_not(group, moves)
             if refused is not None:
                 return refused
-        return self._groups.why_no_room(group, [moves.topic_id for moves in request.topics]) or group
+        return self._groups.why_no_capacity(group, [moves.topic_id for moves in request.topics]) or group
 
     def _why_not(self, group: Group, moves: entry_pb2.TopicMoves) -> Refused | None:
         topic = self._topics.with_id(moves.topic_id)
@@ -86,10 +86,10 @@ class Assignments(Part):
             firsts = dict(zip(reversed(moves.members), reversed(moves.partitions), strict=True))
             for member_id, count in Counter(moves.members).items():
                 first = firsts[member_id]
-                group.tell(
+                group.add_event(
                     context, "assigned", member_id, topic_id=topic.topic_id, partition=first, partitions=count
                 )
-        group.regroup(context)
+        group.bump_epoch(context)
         self._groups.change(group)
         return PartitionsAssigned(group.epoch)
 
@@ -112,7 +112,7 @@ class Assignments(Part):
             for partition in taken.partitions:
                 owner = ownership.owners[partition]
                 ownership.release(partition, context.stamp)
-                group.tell(
+                group.add_event(
                     context,
                     "taken",
                     owner,
@@ -121,7 +121,7 @@ class Assignments(Part):
                     partitions=1,
                     reason=request.reason,
                 )
-        group.regroup(context)
+        group.bump_epoch(context)
         self._groups.change(group)
         return PartitionsTaken(group.epoch)
 

@@ -56,13 +56,15 @@ class Generations(Part):
             )
             members.append(Member.of(state)._replace(member_id=member_id, joined_ms=joined_ms))
             if known is None:
-                group.tell(context, "joined", member_id, reason=members[-1].label)
+                group.add_event(context, "joined", member_id, reason=members[-1].label)
         for gone in before.values():
-            group.tell(context, "left", gone.member_id, reason=f"{gone.label}: not in the new generation")
+            group.add_event(
+                context, "left", gone.member_id, reason=f"{gone.label}: not in the new generation"
+            )
         group.kind, group.classic = entry_pb2.GROUP_CLASSIC, deepcopy(sync.generation)
         group.members = {member.member_id: member for member in sorted(members)}
         self._set_owners(group, sync.owners, [0, *(member.member_id for member in members)])
-        group.regroup(context)
+        group.bump_epoch(context)
         self._groups.release_unused(group)
         self._groups.change(group)
         return GroupConfigured(group.group_id)
@@ -74,7 +76,7 @@ class Generations(Part):
             ownership.owners = array("Q", bytes(8 * len(ownership)))
             ownership.stopped_at.clear()
         known = [each for each in owners if self._topics.with_id(each.topic_id) is not None]
-        if self._groups.why_no_room(group, [each.topic_id for each in known]) is not None:
+        if self._groups.why_no_capacity(group, [each.topic_id for each in known]) is not None:
             return
         self._groups.add_topics(group, [each.topic_id for each in known])
         for each in known:

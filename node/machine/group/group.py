@@ -136,7 +136,7 @@ class Group:
             if not self.is_classic:
                 ownership.set_offset(partition, 0, change.time_ms)
             ownership.grant(partition, 0, change.stamp)
-        self.regroup(change)
+        self.bump_epoch(change)
 
     def with_uuid(self, uuid: bytes) -> Member | None:
         """Return the member that joined with this uuid."""
@@ -183,12 +183,12 @@ class Group:
             lags[partition] -= settled.done_count
         return lags
 
-    def regroup(self, context: Context | TopicChange) -> None:
+    def bump_epoch(self, context: Context | TopicChange) -> None:
         """Record a change of members, subscriptions or assignment."""
         self.epoch = context.stamp
         self.generation += 1
 
-    def tell(self, context: Context, kind: str, member_id: int = 0, **details: int | str) -> None:
+    def add_event(self, context: Context, kind: str, member_id: int = 0, **details: int | str) -> None:
         """Add an event; `details`: the other fields of Event."""
         reason = str(details.pop("reason", ""))
         shortened = reason.encode()[:MAX_REASON_BYTES].decode(errors="ignore")

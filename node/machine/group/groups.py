@@ -154,7 +154,7 @@ class Groups(Part):
         return changed
 
     def add_topics(self, group: Group, topic_ids: Iterable[int]) -> None:
-        """Add these topics to a group. They must exist and have passed `why_no_room`."""
+        """Add these topics to a group. They must exist and have passed `why_no_capacity`."""
         added = {}
         for topic_id in topic_ids:
             if topic_id not in group.topics:
@@ -185,7 +185,7 @@ class Groups(Part):
                 if total is not None:
                     total += len(text)
 
-    def why_no_room(self, group: Group, topic_ids: Iterable[int]) -> Refused | None:
+    def why_no_capacity(self, group: Group, topic_ids: Iterable[int]) -> Refused | None:
         """Return why the group cannot add these topics, or None."""
         added = 0
         for topic_id in dict.fromkeys(topic_ids):
@@ -243,7 +243,7 @@ class Groups(Part):
                 group.emptied_ms, group.frozen = context.time_ms, None
                 self._unencoded[group.group_id] = group
 
-    def lift_starts(self, topic_ids: Collection[int], context: Context) -> None:
+    def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """Advance each offset whose record was deleted to the first retained one, or stop the group.
 
         In a table beyond the limits of level 3 that would stall every trim, so idle groups wait for wake().
@@ -288,10 +288,14 @@ class Groups(Part):
         if group.kind == entry_pb2.GROUP_ORDERED and group.settings.on_gap == entry_pb2.GAP_STOP:
             ownership.stopped_at.setdefault(partition, ownership.offset(partition) or 0)
             ownership.grant(partition, 0, context.stamp)
-            group.tell(context, "stopped", topic_id=topic_id, partition=partition, partitions=1, reason=lost)
-            group.regroup(context)
+            group.add_event(
+                context, "stopped", topic_id=topic_id, partition=partition, partitions=1, reason=lost
+            )
+            group.bump_epoch(context)
         else:
-            group.tell(context, "skipped", topic_id=topic_id, partition=partition, partitions=1, reason=lost)
+            group.add_event(
+                context, "skipped", topic_id=topic_id, partition=partition, partitions=1, reason=lost
+            )
         ownership.offsets[partition] = start + 1
         self.change(group)
 
@@ -347,7 +351,7 @@ class Groups(Part):
             context.stamp, creation.name, creation.kind, settings, creation.creator, epoch=context.stamp
         )
         group.emptied_ms = context.time_ms
-        group.tell(context, "created")
+        group.add_event(context, "created")
         self._add(group)
         self.change(group)
         return GroupCreated(group.group_id)
@@ -361,8 +365,8 @@ class Groups(Part):
         group.settings.CopyFrom(request.settings)
         self._index(group)
         group.emptied_ms = context.time_ms
-        group.tell(context, "configured")
-        group.regroup(context)  # another assignor may decide otherwise
+        group.add_event(context, "configured")
+        group.bump_epoch(context)  # another assignor may decide otherwise
         self.change(group)
         return GroupConfigured(group.group_id)
 

@@ -10,7 +10,7 @@ from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.member import Member
-from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
 from quorumlog.node.machine.result import MemberJoined, MembersLeft, Refused, table_full
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
@@ -43,7 +43,7 @@ class Memberships(Part):
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
             "join_group": Handler(self._check_join, self._join, level=2),
-            "leave_group": Handler(self._check_leaving, self._leave, Place.LAST, level=2),
+            "leave_group": Handler(self._check_leaving, self._leave, CommandPosition.LAST, level=2),
         }
 
     def _check_join(self, join: entry_pb2.JoinGroup, _context: Context) -> Group | Refused:
@@ -76,14 +76,14 @@ class Memberships(Part):
             member = Member.joining(known.member_id, join, known.joined_ms)
             group.members[known.member_id] = member
             if member.subscription != known.subscription:
-                group.regroup(context)
-                group.tell(context, "subscribed", member.member_id)
+                group.bump_epoch(context)
+                group.add_event(context, "subscribed", member.member_id)
         else:
             member = Member.joining(context.stamp, join, context.time_ms)
             before = group.instance(join.instance_id)
             group.members[member.member_id] = member
-            group.regroup(context)
-            group.tell(context, "joined", member.member_id, reason=member.label)
+            group.bump_epoch(context)
+            group.add_event(context, "joined", member.member_id, reason=member.label)
             if before is not None:
                 _replace(group, before, member, context)
         self._groups.change(group)
@@ -97,7 +97,7 @@ class Memberships(Part):
             for number, partition in enumerate(topic.partitions):
                 if (ownership.offset(number) or 0) > partition.next_offset:
                     ownership.set_offset(number, partition.next_offset, context.time_ms)
-        self._groups.lift_starts(group.topics, context)
+        self._groups.advance_starts(group.topics, context)
 
     def _check_leaving(self, leaving: entry_pb2.LeaveGroup, _context: Context) -> Group | Refused:
         group = self._groups.find(leaving.group_id)
@@ -111,8 +111,8 @@ class Memberships(Part):
         if labels:
             group.remove(labels, context)
         for member_id, label in labels.items():
-            group.tell(context, "left", member_id, reason=f"{label}: {leaving.reason}")
-        group.regroup(context)
+            group.add_event(context, "left", member_id, reason=f"{label}: {leaving.reason}")
+        group.bump_epoch(context)
         self._groups.release_unused(group)
         self._groups.change(group)
         return MembersLeft(tuple(leaving.member_ids))
@@ -138,7 +138,7 @@ def _replace(group: Group, before: Member, member: Member, context: Context) -> 
             ownership.grant(partition, member.member_id, context.stamp)
             ownership.pending[partition] = waiting
     del group.members[before.member_id]
-    group.tell(context, "replaced", before.member_id, reason=f"another process is {before.instance_id}")
+    group.add_event(context, "replaced", before.member_id, reason=f"another process is {before.instance_id}")
 
 
 def _why_bad(join: entry_pb2.JoinGroup) -> str | None:

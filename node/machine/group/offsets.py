@@ -12,7 +12,7 @@ from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.machine.group.group import MAX_EVENTS, Group
 from quorumlog.node.machine.group.groups import FAIR_METADATA_BYTES, MAX_ALL_METADATA, Groups
 from quorumlog.node.machine.group.memberships import unknown_member
-from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
 from quorumlog.node.machine.result import GroupSought, OffsetsCommitted, Refused
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
@@ -53,7 +53,7 @@ class GroupOffsets(Part):
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
             "commit_offsets": Handler(
-                self._check_commit, self._commit, Place.CHANGE, level=2, field_levels=_KAFKA_FIELDS
+                self._check_commit, self._commit, CommandPosition.CHANGE, level=2, field_levels=_KAFKA_FIELDS
             ),
             "seek_group": Handler(self._check_seek, self._seek, level=2),
         }
@@ -123,7 +123,7 @@ class GroupOffsets(Part):
                     Reason.BAD_REQUEST, f"{topic.name}/{step.partition}: appears twice in one command"
                 )
             context.staged[key] = True
-        return self._groups.why_no_room(group, [each.topic_id for each in topics]) or group
+        return self._groups.why_no_capacity(group, [each.topic_id for each in topics]) or group
 
     def _commit(self, commit: entry_pb2.CommitOffsets, group: Group, context: Context) -> OffsetsCommitted:
         if not group.members:
@@ -162,9 +162,9 @@ class GroupOffsets(Part):
                 ownership.grant(step.partition, owner, context.stamp)
                 ownership.pending[step.partition] = waiting
             elif was_stopped:
-                group.regroup(context)  # it can be assigned again
+                group.bump_epoch(context)  # it can be assigned again
         for step in steps[-MAX_EVENTS:]:  # earlier events would be dropped at once
-            group.tell(
+            group.add_event(
                 context,
                 "sought",
                 group.topics[step.topic_id].owners[step.partition],

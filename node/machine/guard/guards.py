@@ -10,7 +10,7 @@ from typing import Any
 
 from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.guard.recent_keys import RecentKeys
-from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
 from quorumlog.node.machine.result import GuardHeld, Refused
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
@@ -27,7 +27,9 @@ class Guards(Part):
         self._recent_keys = parts[RecentKeys]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"guard": Handler(self._check, _apply, Place.GUARD, level=2, first_result=_first_result)}
+        return {
+            "guard": Handler(self._check, _apply, CommandPosition.GUARD, level=2, first_result=_first_result)
+        }
 
     def _check(self, guard: entry_pb2.Guard, context: Context) -> Refused | None:
         kind = guard.WhichOneof("guard")

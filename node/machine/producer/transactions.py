@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
 from quorumlog.node.machine.producer.producer import Producer
 from quorumlog.node.machine.producer.producers import Producers
 from quorumlog.node.machine.result import LastTransaction, Refused, Transacted
@@ -33,7 +33,7 @@ class Transactions(Part):
         first_result = self._first_result
         return {
             "transaction": Handler(
-                self._check, self._apply, Place.TRANSACTION, level=2, first_result=first_result
+                self._check, self._apply, CommandPosition.TRANSACTION, level=2, first_result=first_result
             )
         }
 

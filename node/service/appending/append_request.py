@@ -21,14 +21,14 @@ from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import YieldBudget
-from quorumlog.node.service.batch_contents import BatchContents
-from quorumlog.node.service.call import Caller
-from quorumlog.node.service.rights import (
+from quorumlog.node.service.authorization import (
     is_restricted_in,
     require_changeable,
     require_job_topics,
     require_topic,
 )
+from quorumlog.node.service.batch_contents import BatchContents
+from quorumlog.node.service.call import Caller
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.batch import ENCODING_KAFKA, BadBatch, BatchTooLarge, ParsedBatch, check_batch_header
 from quorumlog.proto.entry import append_fragment

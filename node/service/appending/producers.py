@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from quorumlog.node.machine.result import ProducerOpened
 from quorumlog.node.raft_group.freshness import WAIT_S
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import RAFT_GROUP, raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, raft_index_after, token_at
+from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
-from quorumlog.node.service.rights import audit_request
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -44,7 +44,7 @@ class ProducerService:
                 kafka=request.kafka and not request.name,
             )
             operation = entry_pb2.Operation(open_producer=opening)
-            committed, opened = await run_alone(self._raft_group, operation, left_s)
+            committed, opened = await propose_one(self._raft_group, operation, left_s)
             assert isinstance(opened, ProducerOpened), f"the result of an opening is not {opened!r}"
             response = service_pb2.OpenProducerResponse(
                 producer_id=opened.producer_id,
@@ -95,7 +95,7 @@ class ProducerService:
                 raise Refusal(Reason.UNKNOWN_PRODUCER, f"producer {request.name[:249]!r} does not exist")
             forgetting = entry_pb2.ForgetProducers(producer_ids=[found.producer_id])
             operation = entry_pb2.Operation(forget_producers=forgetting)
-            committed, _ = await run_alone(self._raft_group, operation, left_s)
+            committed, _ = await propose_one(self._raft_group, operation, left_s)
             token = token_at(self._machine, committed.index)
             return service_pb2.ForgetProducerResponse(token=token).SerializeToString()
 

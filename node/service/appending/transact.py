@@ -13,14 +13,14 @@ from quorumlog.node.machine.result import NO_OFFSET, Appended, Transacted
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
+from quorumlog.node.service.authorization import hiding_names, require_topic
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
-from quorumlog.node.service.group.keeper import group_of
-from quorumlog.node.service.group.queue.settler import Where
+from quorumlog.node.service.group.manager import group_of
+from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.requests import offsets_of
-from quorumlog.node.service.rights import hiding_names, require_topic
 from quorumlog.node.service.throttle import WRITING, Throttle
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
@@ -147,7 +147,7 @@ class TransactService:
 
     def _settles(self, settles: Iterable[service_pb2.JobSettle], call: Call) -> Iterator[entry_pb2.Operation]:
         """Yield the job acknowledgements, as one operation per partition."""
-        offsets: dict[Where, Settled] = {}
+        offsets: dict[AckTarget, Settled] = {}
         for each in settles:
             group = group_of(self._raft_group.machine.groups.find(each.group_id))
             caller = call.caller.calling(Method.COMMIT_OFFSETS)
@@ -156,7 +156,7 @@ class TransactService:
                 caller.require_group(group.name)
                 if topic is not None:  # else the state machine refuses it
                     require_topic(caller, self._raft_group.machine, topic.name)
-            where = Where(each.group_id, (each.topic_id, each.partition), each.granted_at)
+            where = AckTarget(each.group_id, (each.topic_id, each.partition), each.granted_at)
             offsets.setdefault(where, Settled()).add((each.offset, each.offset + 1))
         for where, settled in offsets.items():
             settle = where.settle_runs(settled.runs)

@@ -4,7 +4,7 @@
     assignors.py          the assignment strategies
     readers.py            which members read which topics
     expiry.py             which groups and producer names have been unused for too long
-    keeper.py             GroupKeeper: runs the coordinator on the leader and proposes its decisions
+    keeper.py             GroupManager: runs the coordinator on the leader and proposes its decisions
     session.py            a member's Join stream; member_partitions.py: its assignments and commits
     service.py            GroupService: the unary requests; requests.py checks them
     queue/                groups whose members get single jobs instead of partitions

@@ -10,29 +10,29 @@ import heapq
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, TypeAlias
 
-Place: TypeAlias = tuple[int, int]  # topic id, partition
-Owners: TypeAlias = dict[Place, int]  # member id
+PartitionKey: TypeAlias = tuple[int, int]  # topic id, partition
+Owners: TypeAlias = dict[PartitionKey, int]  # member id
 _Topics: TypeAlias = Mapping[int, Collection[int]]  # the partitions of each
-_Readers: TypeAlias = Mapping[int, Sequence[int]]  # the members that read a topic
-Assignor: TypeAlias = Callable[[_Topics, _Readers, Mapping[Place, int]], Owners]
+_Subscribers: TypeAlias = Mapping[int, Sequence[int]]  # the members that read a topic
+Assignor: TypeAlias = Callable[[_Topics, _Subscribers, Mapping[PartitionKey, int]], Owners]
 
 
-def sticky(topics: _Topics, readers: _Readers, current: Mapping[Place, int]) -> Owners:
+def sticky(topics: _Topics, subscribers: _Subscribers, current: Mapping[PartitionKey, int]) -> Owners:
     """Return an owner for each partition that has a reader.
 
     `current` is the existing assignment. Among members that read the same topics, partition counts differ by
     at most one.
     """
-    loads = _Loads(readers)
+    loads = _Loads(subscribers)
     owners: Owners = {}
-    free: list[Place] = []
+    free: list[PartitionKey] = []
     for topic_id, partitions in topics.items():
         for place in ((topic_id, partition) for partition in partitions):
             owner = current.get(place, 0)
-            if owner in readers[topic_id]:
+            if owner in subscribers[topic_id]:
                 owners[place] = owner
                 loads.add(owner, 1)
-            elif readers[topic_id]:
+            elif subscribers[topic_id]:
                 free.append(place)
     for place in free:
         owners[place] = loads.least(place[0])
@@ -42,11 +42,11 @@ def sticky(topics: _Topics, readers: _Readers, current: Mapping[Place, int]) -> 
     return owners
 
 
-def ranges(topics: _Topics, readers: _Readers, current: Mapping[Place, int]) -> Owners:
+def ranges(topics: _Topics, subscribers: _Subscribers, current: Mapping[PartitionKey, int]) -> Owners:
     """Return an owner for each partition, assigning contiguous ranges in member order."""
     owners: Owners = {}
     for topic_id, partitions in topics.items():
-        members = readers[topic_id]
+        members = subscribers[topic_id]
         if members:
             for number, partition in enumerate(sorted(partitions)):
                 owners[topic_id, partition] = members[number * len(members) // len(partitions)]
@@ -59,9 +59,9 @@ ASSIGNORS: Final[Mapping[str, Assignor]] = {"": sticky, "sticky": sticky, "range
 class _Loads:
     """Counts each member's partitions, and finds the least loaded reader of a topic."""
 
-    def __init__(self, readers: _Readers) -> None:
-        self.of = dict.fromkeys((member for members in readers.values() for member in members), 0)
-        self._sides = {topic_id: tuple(members) for topic_id, members in readers.items()}
+    def __init__(self, subscribers: _Subscribers) -> None:
+        self.of = dict.fromkeys((member for members in subscribers.values() for member in members), 0)
+        self._sides = {topic_id: tuple(members) for topic_id, members in subscribers.items()}
         # One heap for all topics with the same readers. Entries with a stale load are skipped.
         self._heaps = {side: [(0, member) for member in side] for side in self._sides.values()}
 

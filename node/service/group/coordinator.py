@@ -1,6 +1,6 @@
 """Coordinator: the leader's decisions for consumer groups.
 
-    heard(), disconnected()   <- members      due(), decide() -> operations to propose
+    on_heartbeat(), disconnected()   <- members      due(), decide() -> operations to propose
     changed()                 <- the log
 
 Each operation names the state that it is based on. If that state has changed, the state machine refuses the
@@ -19,8 +19,8 @@ from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.group.ownership import NO_ONE
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topics
-from quorumlog.node.service.group.assignors import ASSIGNORS, Owners, Place
-from quorumlog.node.service.group.readers import Readers
+from quorumlog.node.service.group.assignors import ASSIGNORS, Owners, PartitionKey
+from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 
 # A disconnected member reconnects within this time, unless its process has ended.
@@ -63,7 +63,7 @@ class Coordinator:
         self,
         groups: Groups,
         topics: Topics,
-        readers: Readers,
+        subscribers: Subscribers,
     ) -> None:
         self._groups = groups
         self._topics = topics
@@ -71,8 +71,10 @@ class Coordinator:
         self._looks: dict[int, float] = {}  # group id -> next evaluation; idle groups are absent
         self._epochs: dict[int, tuple[int, float]] = {}  # group id -> epoch, and since when it is known
         self._unsettled: dict[int, float] = {}  # group id -> since when it has needed a rebalance
-        self._readers = readers
-        self._asked: dict[tuple[int, Place, int], float] = {}  # group, place, grant -> when it is revoked
+        self._subscribers = subscribers
+        self._asked: dict[
+            tuple[int, PartitionKey, int], float
+        ] = {}  # group, place, grant -> when it is revoked
         self._stalled: dict[int, set[int]] = {}  # group id -> ids of members that have stopped polling
 
     def start(self, now_s: float) -> None:
@@ -90,11 +92,11 @@ class Coordinator:
             if group.members:
                 self._looks[group.group_id] = now_s
 
-    def heard(self, member: Member, now_s: float) -> None:
+    def on_heartbeat(self, member: Member, now_s: float) -> None:
         """Note that a member is alive."""
         self._leases[member.member_id] = now_s + member.lease_ms / 1000
 
-    def works(self, group_id: int, member: Member, busy_ms: int, now_s: float) -> bool:
+    def on_poll_delay(self, group_id: int, member: Member, busy_ms: int, now_s: float) -> bool:
         """Record how long a member has not polled; return whether its status changed."""
         group = self._groups.find(group_id)
         if isinstance(group, Refused):
@@ -183,7 +185,7 @@ class Coordinator:
     # Partitions that were not released.
 
     def _taking(self, group: Group, now_s: float) -> entry_pb2.Operation | None:
-        asked: dict[tuple[int, Place, int], float] = {}
+        asked: dict[tuple[int, PartitionKey, int], float] = {}
         late: dict[int, list[tuple[int, int]]] = {}
         for topic_id, ownership in group.topics.items():
             for partition, waiting in enumerate(ownership.pending):
@@ -203,7 +205,7 @@ class Coordinator:
         if not stalled:
             return None
         theirs: dict[int, list[tuple[int, int]]] = {}
-        for topic_id, members in self._readers.of(group).items():
+        for topic_id, members in self._subscribers.of(group).items():
             ownership = group.topics.get(topic_id)
             if ownership is None or stalled.issuperset(members):
                 continue
@@ -244,7 +246,7 @@ class Coordinator:
 
     def _moves(self, group: Group) -> Owners:
         """Return the partitions that need a new owner, or a first one."""
-        read = self._readers.of(group)
+        read = self._subscribers.of(group)
         if stalled := self._stalled.get(group.group_id):
             read = {topic_id: _able(group, topic_id, read[topic_id], stalled) for topic_id in read}
         if group.kind == entry_pb2.GROUP_QUEUE:  # members share each partition, so it only needs a start
@@ -257,7 +259,7 @@ class Coordinator:
         moves |= {place: 0 for place in current if place not in wanted}
         return moves
 
-    def _unread(self, group: Group, topic_ids: Iterable[int]) -> Iterator[Place]:
+    def _unread(self, group: Group, topic_ids: Iterable[int]) -> Iterator[PartitionKey]:
         """Yield the partitions in which a group has no offset."""
         for topic_id in topic_ids:
             ownership = group.topics.get(topic_id)
@@ -298,7 +300,7 @@ def _able(group: Group, topic_id: int, members: list[int], stalled: Collection[i
     return able or [member for member in members if member in owners] or members
 
 
-def _effective(group: Group) -> Iterator[tuple[Place, int]]:
+def _effective(group: Group) -> Iterator[tuple[PartitionKey, int]]:
     """Yield each partition with its owner, or with the member that waits for it."""
     for topic_id, ownership in group.topics.items():
         for partition, owner in enumerate(ownership.owners):

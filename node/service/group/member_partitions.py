@@ -10,11 +10,11 @@ from collections.abc import Iterable, Sequence
 
 from quorumlog.node.machine.context import STAMP_BITS
 from quorumlog.node.machine.group.group import Group
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.service.group.coordinator import GIVE_BACK_S
-from quorumlog.node.service.group.keeper import GroupKeeper
+from quorumlog.node.service.group.manager import GroupManager
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.proto import entry_pb2, service_pb2
@@ -28,7 +28,7 @@ class MemberPartitions:
     def __init__(
         self,
         raft_group: RaftGroup,
-        keeper: GroupKeeper,
+        manager: GroupManager,
         group_id: int,
         member_id: int,
         held: Iterable[service_pb2.GroupOffset],
@@ -37,7 +37,7 @@ class MemberPartitions:
         """`held`: what the member had on its last stream. `owner`: see Call."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
-        self._keeper = keeper
+        self._manager = manager
         self._group_id = group_id
         self._member_id = member_id
         self._owner = owner
@@ -79,7 +79,7 @@ class MemberPartitions:
         places = {(each.topic_id, each.partition) for each in commit.offsets if commit.release}
         self._releasing |= places  # they are neither reassigned nor lost meanwhile
         try:
-            committed, _ = await run_alone(
+            committed, _ = await propose_one(
                 self._raft_group,
                 entry_pb2.Operation(commit_offsets=offsets),
                 PROPOSAL_S,
@@ -97,8 +97,8 @@ class MemberPartitions:
                 self._compared = None
         return answer
 
-    def news(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
-        held = self._keeper.held_by(group, self._member_id)
+    def updates(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
+        held = self._manager.held_by(group, self._member_id)
         if held is self._compared:
             return ()
         self._compared = held

@@ -6,11 +6,11 @@ from collections.abc import Iterable
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.result import GroupCreated
-from quorumlog.node.raft_group.proposals import run_alone
+from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.service.authorization import require_changeable
 from quorumlog.node.service.call import Caller
-from quorumlog.node.service.rights import require_changeable
 from quorumlog.node.service.throttle import lowest_limit
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
@@ -34,7 +34,7 @@ async def group_named(
         made = sum(group.creator == wanted.creator for group in groups)
         require_quota(raft_group, wanted.creator, "max_groups", made, "consumer groups")
     try:
-        _, created = await run_alone(raft_group, entry_pb2.Operation(create_group=wanted), timeout_s)
+        _, created = await propose_one(raft_group, entry_pb2.Operation(create_group=wanted), timeout_s)
         assert isinstance(created, GroupCreated), f"the result of a creation is not {created!r}"
     except Refusal as refusal:
         if refusal.refused.reason is not Reason.GROUP_EXISTS:

@@ -12,15 +12,15 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.ownership import NO_ONE, Ownership
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.freshness import WAIT_S
-from quorumlog.node.raft_group.proposals import run_alone, run_together
+from quorumlog.node.raft_group.proposals import propose_all, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of, visible_lag
-from quorumlog.node.raft_group.session import raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
 from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
-from quorumlog.node.service.rights import hiding_names, require_queue_topics, sees_topic
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT
@@ -195,8 +195,8 @@ class GroupService:
         mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
         seek = entry_pb2.SeekGroup(group_id=group.group_id, topics=offsets_of(offsets))
         commits = _marking(group, offsets, mark)
-        marking = [run_together(self._raft_group, commits, left_s, owner)] if commits else []
-        seeking = run_alone(self._raft_group, entry_pb2.Operation(seek_group=seek), left_s, owner=owner)
+        marking = [propose_all(self._raft_group, commits, left_s, owner)] if commits else []
+        seeking = propose_one(self._raft_group, entry_pb2.Operation(seek_group=seek), left_s, owner=owner)
         *_, outcome = await asyncio.gather(*marking, seeking, return_exceptions=True)
         if isinstance(outcome, BaseException):
             raise outcome
@@ -295,7 +295,7 @@ class GroupService:
     ) -> bytes:
         async def apply(left_s: float) -> bytes:
             made = await operation(left_s)
-            committed, _ = await run_alone(self._raft_group, made, left_s, owner=call.owner)
+            committed, _ = await propose_one(self._raft_group, made, left_s, owner=call.owner)
             return pb.GroupChange(token=token_at(self._machine, committed.index)).SerializeToString()
 
         return await self._router.submit(method, raw, call, apply)

@@ -13,17 +13,17 @@ from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.result import MemberJoined, Refused
 from quorumlog.node.raft_group.leadership import not_leader
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone, run_together
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_all, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
-from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.raft_group.signal import Signal
+from quorumlog.node.service.authorization import require_queue_topics, trusted_subscription
 from quorumlog.node.service.call import StreamCall, WriteRouter, handles, parse
-from quorumlog.node.service.group.keeper import GroupKeeper, group_of
+from quorumlog.node.service.group.manager import GroupManager, group_of
 from quorumlog.node.service.group.member_partitions import MemberPartitions
 from quorumlog.node.service.group.queue.member_jobs import MemberJobs
 from quorumlog.node.service.group.requests import group_named, require_quota, settings_of
-from quorumlog.node.service.rights import require_queue_topics, trusted_subscription
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import topic_of
 from quorumlog.proto.methods import Method
@@ -31,20 +31,20 @@ from quorumlog.proto.reason import Reason
 
 _HEARTBEATS: Final = 3  # per lease; after half a lease without a response, a member tries another route
 _LEAVE_OFFSETS: Final = 1_024  # in one entry: applying more would delay other clients
-_ANSWERS_MAX: Final = 100  # that wait to be written
+_RESPONSES_MAX: Final = 100  # that wait to be written
 
 pb = service_pb2
 
 _ALIVE: Final = pb.GroupMessage(alive=pb.MemberAlive())
 
 
-class Holdings(Protocol):
+class MemberWork(Protocol):
     """A member's partitions or jobs. Its session passes the member's requests to this object."""
 
     async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:
         """Handle a request of the member, and return the response if it is ready."""
 
-    def news(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
+    def updates(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
         """Return the updates that the member has not been sent yet."""
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
@@ -57,16 +57,16 @@ class Holdings(Protocol):
 class MemberSession:
     """Joins a member to its group, reads its requests, and writes responses and updates."""
 
-    def __init__(self, raft_group: RaftGroup, keeper: GroupKeeper, call: StreamCall) -> None:
+    def __init__(self, raft_group: RaftGroup, manager: GroupManager, call: StreamCall) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
-        self._keeper = keeper
+        self._manager = manager
         self._call = call
         self.awake = Signal()  # there is something to write, or to end for
         self._group_id = 0
         self._member_id = 0
-        self._answers: deque[service_pb2.GroupMessage] = deque()
-        self._holdings: Holdings
+        self._responses: deque[service_pb2.GroupMessage] = deque()
+        self._work: MemberWork
         self._join_request = pb.MemberJoin()
         self._heartbeats = 0  # that have fired `awake`: they change nothing that the member must hear
         self._written = Signal()  # there is buffer space for more responses
@@ -81,7 +81,7 @@ class MemberSession:
             raise Refusal(Reason.BAD_REQUEST, "a member's first message must be `join`")
         await self._join(message.join)
         heartbeat_ms = message.join.lease_ms // _HEARTBEATS
-        self._answers.append(
+        self._responses.append(
             pb.GroupMessage(
                 welcome=pb.MemberWelcome(
                     member_id=self._member_id,
@@ -91,15 +91,15 @@ class MemberSession:
                 )
             )
         )
-        self._keeper.attach(self, self._member_id, self._group_id)
-        self._holdings = self._held(message.join)
+        self._manager.attach(self, self._member_id, self._group_id)
+        self._work = self._held(message.join)
         reader = asyncio.create_task(self._read())
         try:
             await self._write_news(reader)
         finally:
             reader.cancel()
-            self._holdings.end()
-            self._keeper.detach(self, self._member_id, None if self._has_left else self._member())
+            self._work.end()
+            self._manager.detach(self, self._member_id, None if self._has_left else self._member())
 
     def stop(self, why: Exception) -> None:
         """End with this error."""
@@ -129,23 +129,23 @@ class MemberSession:
         await self._subscribe()
         member = self._member()
         if member is not None:
-            self._keeper.heard(member)
+            self._manager.on_heartbeat(member)
 
-    def _held(self, join: service_pb2.MemberJoin) -> Holdings:
+    def _held(self, join: service_pb2.MemberJoin) -> MemberWork:
         """Return the member's holdings, in the form that its kind of group needs."""
         group = self._group()
         if group.kind == entry_pb2.GROUP_QUEUE:
-            queues, wake = self._keeper.queues, self.awake.fire
+            queues, wake = self._manager.queues, self.awake.fire
             return MemberJobs(self._raft_group, queues, group, self._member_id, join, self._call.caller, wake)
         return MemberPartitions(
-            self._raft_group, self._keeper, group.group_id, self._member_id, join.held, self._call.owner
+            self._raft_group, self._manager, group.group_id, self._member_id, join.held, self._call.owner
         )
 
     async def _subscribe(self) -> None:
         """Register the member and its topics with the group."""
         join, group, caller = self._join_request, self._group(), self._call.caller
         topics, globs = trusted_subscription(
-            caller, self._machine, group, join, self._keeper.readers.matching
+            caller, self._machine, group, join, self._manager.subscribers.matching
         )
         identity = caller.identity
         request = entry_pb2.JoinGroup(
@@ -169,7 +169,7 @@ class MemberSession:
                 )
                 count = sum(member.identity == request.identity for member in members)
                 require_quota(self._raft_group, request.identity, "max_members", count, "consumers in groups")
-            _, joined = await run_alone(
+            _, joined = await propose_one(
                 self._raft_group,
                 entry_pb2.Operation(join_group=request),
                 PROPOSAL_S,
@@ -203,12 +203,12 @@ class MemberSession:
             if member is None:
                 return
             self._check_rights()
-            self._keeper.heard(member)
+            self._manager.on_heartbeat(member)
             message = parse(pb.MemberMessage, raw)
             kind = message.WhichOneof("message")
             if kind == "alive":
-                self._keeper.works(self._group_id, member, message.alive.busy_ms)
-                self._answers.append(_ALIVE)
+                self._manager.on_poll_delay(self._group_id, member, message.alive.busy_ms)
+                self._responses.append(_ALIVE)
                 self._heartbeats += 1
             elif kind == "join":  # only the subscription changes
                 topics = pb.MemberJoin(topics=message.join.topics, globs=message.join.globs)
@@ -220,10 +220,10 @@ class MemberSession:
             elif kind == "leave":
                 await self._leave(message.leave)
                 return
-            elif (answer := await self._holdings.take(message)) is not None:
-                self._answers.append(answer)
+            elif (answer := await self._work.take(message)) is not None:
+                self._responses.append(answer)
             self.awake.fire()
-            while len(self._answers) >= _ANSWERS_MAX:  # it sends, and does not read
+            while len(self._responses) >= _RESPONSES_MAX:  # it sends, and does not read
                 await self._written.wait(self._written.count)
 
     async def _leave(self, leave: service_pb2.MemberLeave) -> None:
@@ -233,9 +233,9 @@ class MemberSession:
             part = pb.MemberLeave(offsets=leave.offsets[-_LEAVE_OFFSETS:], keep=leave.keep)
             del leave.offsets[-_LEAVE_OFFSETS:]
             with suppress(Refusal):
-                for operation in self._holdings.leaving(part):
-                    await run_together(self._raft_group, [operation], PROPOSAL_S, self._call.owner)
-        operations = list(self._holdings.leaving(leave))
+                for operation in self._work.leaving(part):
+                    await propose_all(self._raft_group, [operation], PROPOSAL_S, self._call.owner)
+        operations = list(self._work.leaving(leave))
         if not leave.keep:
             leaving = entry_pb2.LeaveGroup(
                 group_id=self._group_id, member_ids=[self._member_id], reason="it was closed"
@@ -243,12 +243,12 @@ class MemberSession:
             operations.append(entry_pb2.Operation(leave_group=leaving))
         while operations:
             try:
-                committed = await run_together(self._raft_group, operations, PROPOSAL_S, self._call.owner)
+                committed = await propose_all(self._raft_group, operations, PROPOSAL_S, self._call.owner)
             except Refusal:  # one of the partitions was reassigned: leave without a commit
                 operations = operations[1:]
             else:
                 token = token_at(self._machine, committed.index)
-                self._answers.append(pb.GroupMessage(committed=pb.MemberCommitted(token=token)))
+                self._responses.append(pb.GroupMessage(committed=pb.MemberCommitted(token=token)))
                 return
 
     # Writing.
@@ -259,8 +259,8 @@ class MemberSession:
         while True:
             seen = self.awake.count
             changes = seen - self._heartbeats
-            while self._answers:
-                await self._call.write(self._answers.popleft().SerializeToString())
+            while self._responses:
+                await self._call.write(self._responses.popleft().SerializeToString())
                 self._written.fire()
             if reader.done():
                 reader.result()
@@ -273,25 +273,25 @@ class MemberSession:
             if reader.done() and self._member() is not None:
                 return  # the member has disconnected
             if changes != told:
-                for message in self._news():
+                for message in self._updates():
                     await self._call.write(message.SerializeToString())
                 told = changes
             await self.awake.wait(seen)
 
-    def _news(self) -> Iterable[service_pb2.GroupMessage]:
+    def _updates(self) -> Iterable[service_pb2.GroupMessage]:
         """Return the updates not yet sent to the member. Raises Refusal if it was removed."""
         group = self._group()
         if self._member_id not in group.members:
             raise Refusal.of(unknown_member(group, self._member_id))
-        return self._holdings.news(group)
+        return self._work.updates(group)
 
 
 class GroupStreams:
     """All sessions. A stream ends with the leadership; the member reconnects and keeps its holdings."""
 
-    def __init__(self, raft_group: RaftGroup, keeper: GroupKeeper, router: WriteRouter) -> None:
+    def __init__(self, raft_group: RaftGroup, manager: GroupManager, router: WriteRouter) -> None:
         self._raft_group = raft_group
-        self._keeper = keeper
+        self._manager = manager
         self._router = router
         self._sessions: dict[MemberSession, None] = {}  # in order of arrival
 
@@ -302,7 +302,7 @@ class GroupStreams:
         if await self._router.relay(Method.JOIN_GROUP, call, connect_s):
             return
         await call.accept()
-        session = MemberSession(self._raft_group, self._keeper, call)
+        session = MemberSession(self._raft_group, self._manager, call)
         self._sessions[session] = None
         try:
             await session.run()

@@ -41,7 +41,7 @@ class GroupError(Exception):
         self.code = code
 
 
-class Joined(NamedTuple):
+class JoinResult(NamedTuple):
     """The outcome of a join. Only the leader gets `members`: id, instance id and metadata of each."""
 
     generation: int
@@ -51,12 +51,12 @@ class Joined(NamedTuple):
     keeps_assignment: bool = False  # a static member has rejoined: nothing needs assigning
 
 
-OnJoin: TypeAlias = Callable[[Joined | GroupError], None]
+OnJoin: TypeAlias = Callable[[JoinResult | GroupError], None]
 OnSync: TypeAlias = Callable[[bytes | GroupError], None]
 
 
 @dataclass(slots=True)
-class Participant:
+class ClassicMember:
     """A member, as the leader knows it."""
 
     kafka_id: str
@@ -100,7 +100,7 @@ class Rebalancer:
     protocol_type: str = ""
     protocol: str = ""
     leader: str = ""
-    members: dict[str, Participant] = field(default_factory=dict)
+    members: dict[str, ClassicMember] = field(default_factory=dict)
     unsaved: int = 0  # counts changes that wait for replication; 0: there is none
     next_s: float = math.inf
     _changes: int = 0
@@ -116,7 +116,7 @@ class Rebalancer:
             return cls()
         made = cls(State.EMPTY, last.number, last.protocol_type, last.protocol, last.leader)
         for each in group.members.values() if group.is_classic else ():
-            member = made.members[each.kafka_id] = Participant(
+            member = made.members[each.kafka_id] = ClassicMember(
                 *(each.kafka_id, each.instance_id, each.client_id, each.host, each.identity),
                 *(each.lease_ms, each.rebalance_ms, {last.protocol: each.metadata}, each.assignment),
                 frozenset(each.topics),
@@ -139,14 +139,14 @@ class Rebalancer:
 
     # Requests. They raise GroupError.
 
-    def offer(self, member: Participant, protocol_type: str, now_s: float) -> None:
+    def offer(self, member: ClassicMember, protocol_type: str, now_s: float) -> None:
         """Reserve the id of a new member, which joins with it next (KIP-394)."""
         self._check_protocols(member, protocol_type, None)
         if len(self._offered) >= MAX_MEMBERS_PER_GROUP:
             del self._offered[next(iter(self._offered))]
         self._offered[member.kafka_id] = self._by(now_s + member.session_ms / 1000)
 
-    def join(self, member: Participant, protocol_type: str, now_s: float, *, is_new: bool) -> None:
+    def join(self, member: ClassicMember, protocol_type: str, now_s: float, *, is_new: bool) -> None:
         """Handle a JoinGroup; its outcome goes to `member.on_join`. `is_new`: it had no member id."""
         if is_new:
             before = self._instance(member.instance_id)
@@ -177,7 +177,7 @@ class Rebalancer:
         self._complete_if_joined(now_s)
 
     def sync(
-        self, member: Participant, assignments: Mapping[str, bytes], on_sync: OnSync, now_s: float
+        self, member: ClassicMember, assignments: Mapping[str, bytes], on_sync: OnSync, now_s: float
     ) -> None:
         """Handle a SyncGroup of a member that `current` has returned."""
         if self.state is State.PREPARING:
@@ -194,13 +194,13 @@ class Rebalancer:
             self._deadline_s = math.inf
             self._change()
 
-    def heartbeat(self, member: Participant, now_s: float) -> None:
+    def heartbeat(self, member: ClassicMember, now_s: float) -> None:
         """Handle a Heartbeat of a member that `current` has returned."""
         self._heard(member, now_s)
         if self.state is State.PREPARING:
             raise GroupError("rebalance_in_progress")
 
-    def check_commit(self, member: Participant, now_s: float) -> None:
+    def check_commit(self, member: ClassicMember, now_s: float) -> None:
         """Handle an OffsetCommit of a member that `current` has returned."""
         if self.state is State.COMPLETING:
             raise GroupError("rebalance_in_progress")
@@ -212,14 +212,14 @@ class Rebalancer:
             static = None if kafka_id else self._instance(instance_id)
             self._remove([static or self.member(kafka_id, instance_id)], now_s)
 
-    def member(self, kafka_id: str, instance_id: str) -> Participant:
+    def member(self, kafka_id: str, instance_id: str) -> ClassicMember:
         """Return the member that a request names."""
         member = self.members.get(kafka_id)
         if member is not None and instance_id in ("", member.instance_id):
             return member
         raise GroupError("unknown_member_id" if self._instance(instance_id) is None else "fenced_instance_id")
 
-    def current(self, kafka_id: str, instance_id: str, generation: int) -> Participant:
+    def current(self, kafka_id: str, instance_id: str, generation: int) -> ClassicMember:
         """Return the member that a request names, if it is of this generation."""
         member = self.member(kafka_id, instance_id)
         if generation != self.generation:
@@ -280,7 +280,7 @@ class Rebalancer:
         if now_s < self._first_join_s + _GATHER_S_MAX:
             self._gathers_until_s = self._by(min(now_s + GATHER_S, self._deadline_s))
 
-    def _remove(self, gone: list[Participant], now_s: float) -> None:
+    def _remove(self, gone: list[ClassicMember], now_s: float) -> None:
         for member in gone:
             del self.members[member.kafka_id]
             member.fail("unknown_member_id")
@@ -319,17 +319,19 @@ class Rebalancer:
     def _change(self) -> None:
         self.unsaved = self._changes = self._changes + 1
 
-    def _answer_join(self, member: Participant, now_s: float, *, keeps_assignment: bool = False) -> None:
+    def _answer_join(self, member: ClassicMember, now_s: float, *, keeps_assignment: bool = False) -> None:
         on_join, member.on_join = member.on_join, None
         assert on_join is not None, "it has a join that waits"
         listed = self.members.values() if member.kafka_id == self.leader else ()
         members = [(each.kafka_id, each.instance_id, each.protocols[self.protocol]) for each in listed]
         self._heard(member, now_s)
-        on_join(Joined(self.generation, self.protocol, self.leader, members, keeps_assignment))
+        on_join(JoinResult(self.generation, self.protocol, self.leader, members, keeps_assignment))
 
     # Rules.
 
-    def _check_protocols(self, member: Participant, protocol_type: str, before: Participant | None) -> None:
+    def _check_protocols(
+        self, member: ClassicMember, protocol_type: str, before: ClassicMember | None
+    ) -> None:
         others = [each.protocols for each in self.members.values() if each is not before]
         is_shared = any(all(name in each for each in others) for name in member.protocols)
         if not protocol_type or not is_shared or (others and protocol_type != self.protocol_type):
@@ -342,7 +344,7 @@ class Rebalancer:
         votes = Counter(next(name for name in each if name in shared) for each in supported)
         return votes.most_common(1)[0][0]
 
-    def _may_skip_rebalance(self, before: Participant, member: Participant) -> bool:
+    def _may_skip_rebalance(self, before: ClassicMember, member: ClassicMember) -> bool:
         """A member that joins again unchanged has lost the response. The leader wants a new assignment."""
         if before.protocols != member.protocols or self.unsaved:
             return False
@@ -350,19 +352,19 @@ class Rebalancer:
             self.state is State.STABLE and member.kafka_id != self.leader
         )
 
-    def _keeps_subscription(self, before: Participant, member: Participant) -> bool:
+    def _keeps_subscription(self, before: ClassicMember, member: ClassicMember) -> bool:
         """Return whether a restarted static member may keep its assignment. Other metadata may differ."""
         if self.protocol not in member.protocols:
             return False
         old, new = before.protocols[self.protocol], member.protocols[self.protocol]
         return self.protocol_type != CONSUMER or set(subscribed_topics(old)) == set(subscribed_topics(new))
 
-    def _instance(self, instance_id: str) -> Participant | None:
+    def _instance(self, instance_id: str) -> ClassicMember | None:
         if not instance_id:
             return None
         return next((each for each in self.members.values() if each.instance_id == instance_id), None)
 
-    def _heard(self, member: Participant, now_s: float) -> None:
+    def _heard(self, member: ClassicMember, now_s: float) -> None:
         member.expires_s = self._by(now_s + member.session_ms / 1000)
 
     def _set_deadline(self, now_s: float) -> None:

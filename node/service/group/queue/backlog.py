@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Generator
 
-from quorumlog.node.service.group.assignors import Place
+from quorumlog.node.service.group.assignors import PartitionKey
 
 
 class Backlog:
@@ -21,7 +21,7 @@ class Backlog:
             frozenset[int], list[tuple[float, int]]
         ] = {}  # of this round: heaps by subscription
 
-    def count(self, place: Place, records: int) -> None:
+    def count(self, place: PartitionKey, records: int) -> None:
         """Set how many records of a partition are ready."""
         topic_id, partition = place
         counts = self._ready.setdefault(topic_id, {})
@@ -39,7 +39,7 @@ class Backlog:
         self._served = {topic_id: records - least for topic_id, records in served.items()}
         self._turns.clear()
 
-    def serve(self, place: Place, share: float) -> None:
+    def serve(self, place: PartitionKey, share: float) -> None:
         """Note that a partition has had a turn; `share`: its records, divided by the topic's weight."""
         topic_id, partition = place
         counts = self._ready.get(topic_id, {})
@@ -47,7 +47,7 @@ class Backlog:
             counts[partition] = counts.pop(partition)
         self._served[topic_id] += share
 
-    def in_turn(self, topic_ids: frozenset[int]) -> Generator[Place, None, None]:
+    def in_turn(self, topic_ids: frozenset[int]) -> Generator[PartitionKey, None, None]:
         """Yield the partitions of these topics that have ready records, in order. Close the iterator."""
         heap = self._turns.get(topic_ids)
         if heap is None:

@@ -13,9 +13,9 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import MAX_BYTES, Place
+from quorumlog.node.raft_group.reader import MAX_BYTES, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
-from quorumlog.node.service.group.queue.settler import Where
+from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import (
     BatchError,
@@ -40,15 +40,15 @@ class DeadLetters:
         self._machine = raft_group.machine
         self._reading = asyncio.Lock()  # one batch per turn of the event loop: hundreds of jobs fail together
 
-    async def bury(
-        self, group: Group, where: Where, offset: int, attempts: int, reason: str, why: entry_pb2.GivenUp
+    async def dead_letter(
+        self, group: Group, where: AckTarget, offset: int, attempts: int, reason: str, why: entry_pb2.GivenUp
     ) -> None:
         """Copy a record and settle it. Raises Refusal (for example if already settled), raft.errors."""
         source = self._machine.topics.with_id(where.place[0])
         target = self._machine.topics.with_id(group.settings.dead_letters)
         if source is None or target is None:
             return  # just deleted: the next check decides again
-        place = Place(source, where.place[1])
+        place = TopicPartition(source, where.place[1])
         headers = dead_letter_headers(
             group=group.name,
             topic=source.name,
@@ -70,7 +70,7 @@ class DeadLetters:
         proposal = proposal_of(self._raft_group, operations, (body,))
         results_of((await self._raft_group.consensus.propose(proposal, PROPOSAL_S)).result)
 
-    async def _read(self, place: Place, offset: int, headers: tuple[Header, ...]) -> Record:
+    async def _read(self, place: TopicPartition, offset: int, headers: tuple[Header, ...]) -> Record:
         """Return the record with these headers; without its content if that cannot be read."""
         reader = self._raft_group.reader
         problem = "the record was redacted, or removed by compaction"

@@ -1,6 +1,6 @@
 """Dispatcher: assigns the records of one queue to its members.
 
-    want(), held(), give_back(), extend()   <- members     hand_out() -> jobs for members
+    want(), held(), give_back(), extend()   <- members     dispatch() -> jobs for members
     appended(), settled(), changed()        <- the log     overdue()  -> records to be settled as failed
 
 In-flight jobs are tracked in the leader's memory and are not replicated. A new leader dispatches nothing
@@ -8,7 +8,7 @@ until all members have reported their jobs, or for at most HELLO_S. So a record 
 member failed or reconnected later than that.
 
 The cost follows the work: only active partitions are examined. A partition is active while it has records in
-flight, waiting for a retry or delayed, and from an append or a settle until the next hand_out().
+flight, waiting for a retry or delayed, and from an append or a settle until the next dispatch().
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from typing import Final, NamedTuple
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.topics import Topics
-from quorumlog.node.service.group.assignors import Place
+from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.queue.backlog import Backlog
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition, Range
-from quorumlog.node.service.group.readers import Readers
+from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PREFIX, READY, topic_of
 from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS
@@ -39,7 +39,7 @@ REASON: Final = f"more than {DEAD_MAX} jobs a minute became dead letters"
 _ASK_S: Final = 5.0  # a proposal is repeated if it is not applied by then
 
 
-class Breaker:
+class CircuitBreaker:
     """Pauses a queue whose jobs all fail, so that an outage does not drain it into the dead letters.
 
     After the pause one job is tried. If it fails, the queue pauses again.
@@ -67,7 +67,9 @@ class Breaker:
         elif settle.runs and not settle.given_up:
             self._wants = False
 
-    def wish(self, settings: entry_pb2.GroupSettings, now_s: float) -> entry_pb2.GroupSettings | None:
+    def desired_settings(
+        self, settings: entry_pb2.GroupSettings, now_s: float
+    ) -> entry_pb2.GroupSettings | None:
         """Return the settings to be proposed now, or None."""
         wants, self._wants = self._wants, None
         is_paused = self.is_trying(settings)
@@ -88,7 +90,7 @@ class Job(NamedTuple):
     """Records that a member gets, or has lost."""
 
     member_id: int
-    place: Place
+    place: PartitionKey
     granted_at: int
     records: Range
 
@@ -96,12 +98,12 @@ class Job(NamedTuple):
 class Dispatcher:
     """Tracks a queue's in-flight jobs and dispatches ready ones. Times come from a LeaseClock."""
 
-    def __init__(self, group: Group, topics: Topics, readers: Readers, now_s: float) -> None:
+    def __init__(self, group: Group, topics: Topics, subscribers: Subscribers, now_s: float) -> None:
         self.group = group
         self._topics = topics
-        self._readers = readers
-        self._partitions: dict[Place, QueuePartition] = {}
-        self._active: dict[Place, QueuePartition] = {}  # see the module
+        self._subscribers = subscribers
+        self._partitions: dict[PartitionKey, QueuePartition] = {}
+        self._active: dict[PartitionKey, QueuePartition] = {}  # see the module
         self._backlog = Backlog()
         self._seen: dict[int, bytes] = {}  # topic id -> its offsets and grants at the last changed()
         self.topic_ids = frozenset[int]()  # the topics for which appended() must be called
@@ -111,7 +113,7 @@ class Dispatcher:
         self._begins_s = now_s + HELLO_S
         self._read: dict[int, frozenset[int]] = {}  # member id -> ids of its topics
         self._budget = _Budget(now_s)
-        self.breaker = Breaker()
+        self.breaker = CircuitBreaker()
         self._pause: tuple[int, str] = 0, ""  # as the settings say
         self._paused_until_s = 0.0
         self.changed(now_s)
@@ -129,7 +131,7 @@ class Dispatcher:
     def held(self, member_id: int, jobs: Iterable[Job], now_s: float) -> Iterator[Job]:
         """Record the jobs that a member kept from its last stream. Yield those that were reassigned."""
         self._silent.discard(member_id)
-        brought: dict[Place, set[int]] = {}
+        brought: dict[PartitionKey, set[int]] = {}
         for job in jobs:
             partition = self._partitions.get(job.place)
             is_read = job.place[0] in self._read.get(member_id, ())
@@ -142,14 +144,14 @@ class Dispatcher:
             for lost in partition.held(member_id, job.records, self._end(job.place), self._until_s(now_s)):
                 yield job._replace(records=lost)
         for place, partition in self._active.items():  # these were in transit when its stream broke
-            known = [offset for offset, held in partition.in_hand.items() if held.member_id == member_id]
+            known = [offset for offset, held in partition.in_flight.items() if held.member_id == member_id]
             partition.give_back(member_id, set(known) - brought.get(place, set()))
 
     def release(self, member_id: int) -> None:
         """Take back all jobs of a member that leaves gracefully. None of them counts as failed."""
         self._wants.pop(member_id, None)
         for partition in self._active.values():
-            held = [offset for offset, each in partition.in_hand.items() if each.member_id == member_id]
+            held = [offset for offset, each in partition.in_flight.items() if each.member_id == member_id]
             partition.give_back(member_id, held)
 
     def give_back(self, job: Job) -> None:
@@ -192,7 +194,7 @@ class Dispatcher:
         self._follow_pause(now_s)
         return lost
 
-    def appended(self, place: Place) -> None:
+    def appended(self, place: PartitionKey) -> None:
         """Note that a partition may have new records."""
         if place in self._partitions:
             self._active[place] = self._partitions[place]
@@ -217,7 +219,7 @@ class Dispatcher:
                 known.drop_deleted()
             else:
                 if known is not None:
-                    for each, held in known.in_hand.items():
+                    for each, held in known.in_flight.items():
                         yield Job(held.member_id, place, known.granted_at, Range(each, 1, held.attempt))
                     known.close()
                     self._active.pop(place, None)
@@ -228,19 +230,22 @@ class Dispatcher:
 
     def _follow_subscriptions(self) -> None:
         """Take back what a member no longer reads, and find the records of topics that no one read before."""
-        readers, read = self._readers.of(self.group), dict[int, list[int]]()
-        for topic_id, members in readers.items():
+        subscribers, read = self._subscribers.of(self.group), dict[int, list[int]]()
+        for topic_id, members in subscribers.items():
             for member_id in members:
                 read.setdefault(member_id, []).append(topic_id)
         self._read = {member_id: frozenset(topic_ids) for member_id, topic_ids in read.items()}
         for (topic_id, _), partition in self._active.items():
-            for offset, held in list(partition.in_hand.items()):
+            for offset, held in list(partition.in_flight.items()):
                 if held.member_id in self.group.members and topic_id not in self._read.get(
                     held.member_id, ()
                 ):
                     partition.give_back(held.member_id, [offset])
         lanes = self._topics.named(topic_of(self.group.group_id))
-        before, self.topic_ids = self.topic_ids, frozenset([*readers, *([lanes.topic_id] if lanes else [])])
+        before, self.topic_ids = (
+            self.topic_ids,
+            frozenset([*subscribers, *([lanes.topic_id] if lanes else [])]),
+        )
         for topic in filter(None, map(self._topics.with_id, sorted(self.topic_ids - before))):
             offsets = self.group.topics[topic.topic_id].offsets if topic.topic_id in self.group.topics else ()
             for number, (stored, each) in enumerate(zip(offsets, topic.partitions, strict=False)):
@@ -249,24 +254,24 @@ class Dispatcher:
 
     # Dispatching.
 
-    def hand_out(self, now_s: float) -> Iterator[Job]:
+    def dispatch(self, now_s: float) -> Iterator[Job]:
         """Yield the jobs to send to members now."""
         self._count_ready(now_s)
-        if self.is_asking(now_s) or now_s < self._paused_until_s:
+        if self.awaits_reports(now_s) or now_s < self._paused_until_s:
             return
-        in_hand = self._loads
-        hungry = [member for member, wanted in self._wants.items() if wanted > in_hand[member]]
+        in_flight = self._loads
+        hungry = [member for member, wanted in self._wants.items() if wanted > in_flight[member]]
         if not hungry:
             return
         self._backlog.begin_round()
-        total = sum(in_hand.values())
+        total = sum(in_flight.values())
         most = self._budget.most(self.group.settings, total, now_s)
         if self.breaker.is_trying(self.group.settings):
             most = min(most, 1 - total)
         while self._backlog.total and hungry and most > 0:
             share = max(1, self._backlog.total // len(hungry))
             for member_id in list(hungry):
-                wanted = min(self._wants[member_id] - in_hand[member_id], share, most)
+                wanted = min(self._wants[member_id] - in_flight[member_id], share, most)
                 job = self._next(member_id, wanted, now_s) if wanted > 0 else None
                 if job is None:
                     hungry.remove(member_id)
@@ -282,19 +287,19 @@ class Dispatcher:
                 attempt = partition.attempt(offset)
                 yield self.take_over(place, Range(offset, 1, attempt), now_s)
 
-    def take_over(self, place: Place, records: Range, now_s: float) -> Job:
+    def take_over(self, place: PartitionKey, records: Range, now_s: float) -> Job:
         """Have the leader settle some records. If it fails, they are overdue soon."""
         partition = self._active[place] = self._partitions[place]
         partition.take(0, records, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
 
-    def is_asking(self, now_s: float) -> bool:
+    def awaits_reports(self, now_s: float) -> bool:
         """Return whether members have yet to report their in-flight jobs."""
         return bool(self._silent) and now_s < self._begins_s
 
     def next_s(self, now_s: float) -> float:
         """Return when jobs may become ready without any further event."""
-        begins_s = self._begins_s if self.is_asking(now_s) else 0.0
+        begins_s = self._begins_s if self.awaits_reports(now_s) else 0.0
         blocked_s = max(begins_s, self._paused_until_s, self._budget.next_s)
         if blocked_s > now_s:
             return blocked_s
@@ -308,9 +313,9 @@ class Dispatcher:
         settings = self.group.settings
         return not settings.max_age_ms and settings.paused_for_ms in (0, FOR_EVER_MS)
 
-    def make_up(self, since_ms: Callable[[int], int], now_s: float) -> None:
+    def credit_waits(self, since_ms: Callable[[int], int], now_s: float) -> None:
         for partition in self._active.values():
-            partition.make_up(since_ms, now_s)
+            partition.credit_waits(since_ms, now_s)
 
     def is_pause_over(self, now_s: float) -> bool:
         """Return whether the settings still name an expired pause. The breaker lifts its own."""
@@ -319,20 +324,20 @@ class Dispatcher:
         return is_over and not self.breaker.is_trying(settings)
 
     @property
-    def partitions(self) -> dict[Place, QueuePartition]:
+    def partitions(self) -> dict[PartitionKey, QueuePartition]:
         """Return the partitions, for inspection."""
         return self._partitions
 
-    def is_source(self, place: Place) -> bool:
+    def is_source(self, place: PartitionKey) -> bool:
         """Return whether members get jobs from there. They get none from the lanes of delayed jobs."""
         topic = self._topics.with_id(place[0])
         return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
 
-    def has_open_records(self, place: Place) -> bool:
+    def has_open_records(self, place: PartitionKey) -> bool:
         """Whether a partition has records that are not done."""
         return (self.group.topics[place[0]].offset(place[1]) or 0) < self._end(place)
 
-    def _end(self, place: Place) -> int:
+    def _end(self, place: PartitionKey) -> int:
         topic = self._topics.with_id(place[0])
         return topic.partitions[place[1]].next_offset if topic is not None else 0
 
@@ -359,7 +364,7 @@ class Dispatcher:
         for place, partition in list(self._active.items()):
             if self.is_source(place):
                 self._backlog.count(place, partition.ready(self._end(place), now_s))
-                is_active = bool(partition.in_hand) or partition.next_s < float("inf")
+                is_active = bool(partition.in_flight) or partition.next_s < float("inf")
             else:
                 is_active = self.has_open_records(place)
             if not is_active:
@@ -386,9 +391,9 @@ class _Budget:
         self._spent = 0.0  # of this second's records
         self._at_s = now_s
 
-    def most(self, settings: entry_pb2.GroupSettings, in_hand: int, now_s: float) -> int:
+    def most(self, settings: entry_pb2.GroupSettings, in_flight: int, now_s: float) -> int:
         """Return how many records may be dispatched now."""
-        most = settings.max_in_flight - in_hand if settings.max_in_flight else 2**63
+        most = settings.max_in_flight - in_flight if settings.max_in_flight else 2**63
         if settings.max_per_second:
             self._spent = max(0.0, self._spent - (now_s - self._at_s) * settings.max_per_second)
             most = min(most, int(settings.max_per_second - self._spent))

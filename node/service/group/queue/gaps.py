@@ -12,7 +12,7 @@ from typing import Final
 
 from quorumlog.node.machine.group.settled import Settled
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import MAX_BYTES, Place, Selection
+from quorumlog.node.raft_group.reader import MAX_BYTES, Selection, TopicPartition
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.delays import PREFIX
@@ -28,7 +28,7 @@ class Gaps:
         self._machine = raft_group.machine
         self._deltas: dict[tuple[int, ...], Sequence[int]] = {}  # by place, base offset and checksum
 
-    def are_possible(self, place: Place, first: int, end: int) -> bool:
+    def are_possible(self, place: TopicPartition, first: int, end: int) -> bool:
         """Return whether find() is needed for these offsets, without reading anything."""
         hidden = self._machine.redactions.hidden(*place.key)
         return (
@@ -39,7 +39,7 @@ class Gaps:
             or place.topic.name.startswith(PREFIX)  # a batch of delayed jobs is copied with its gaps
         )
 
-    async def find(self, place: Place, first: int, end: int) -> Settled:
+    async def find(self, place: TopicPartition, first: int, end: int) -> Settled:
         """Return the gaps among these offsets. The last one may reach beyond `end`.
 
         Raises what Reader does, and BatchError.

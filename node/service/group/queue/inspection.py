@@ -9,13 +9,13 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.service.authorization import sees_topic
 from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
-from quorumlog.node.service.group.queue.keeper import QueueKeeper
+from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
-from quorumlog.node.service.rights import sees_topic
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import READY, topic_of
 from quorumlog.proto.methods import Method
@@ -40,10 +40,10 @@ class QueueTotals(NamedTuple):
 class QueueInspection:
     """Describes queues. `failures` counts by group id the failed attempts seen while this node led."""
 
-    def __init__(self, raft_group: RaftGroup, keeper: QueueKeeper, router: WriteRouter) -> None:
+    def __init__(self, raft_group: RaftGroup, manager: QueueManager, router: WriteRouter) -> None:
         self._machine = raft_group.machine
-        self._keeper = keeper
-        self.failures = keeper.failures
+        self._manager = manager
+        self.failures = manager.failures
         self._router = router
 
     @handles(Method.INSPECT_QUEUE)
@@ -61,11 +61,11 @@ class QueueInspection:
 
     def totals(self, group: Group) -> QueueTotals | None:
         """Count the records of a queue that are not done; None: this node does not lead."""
-        found = self._keeper.dispatcher(group.group_id)
+        found = self._manager.dispatcher(group.group_id)
         if found is None:
             return None
         dispatcher, now_s = found
-        ready = delayed = in_hand = 0
+        ready = delayed = in_flight = 0
         for place, partition in dispatcher.partitions.items():
             topic = self._machine.topics.with_id(place[0])
             end = topic.partitions[place[1]].next_offset if topic is not None else 0
@@ -74,12 +74,12 @@ class QueueInspection:
                 delayed += len(partition.waiting)
             else:  # a lane of jobs that were sent with a delay
                 delayed += max(0, end - partition.first_new)
-            in_hand += len(partition.in_hand)
+            in_flight += len(partition.in_flight)
         delays = self._machine.topics.named(topic_of(group.group_id))
         if delays is not None and delays.topic_id not in group.topics:  # no worker has joined since
             counts = [each.next_offset - each.start_offset for each in delays.partitions]
             ready, delayed = ready + counts[READY], delayed + sum(counts) - counts[READY]
-        return QueueTotals(ready, delayed, in_hand)
+        return QueueTotals(ready, delayed, in_flight)
 
     async def _described(
         self, request: service_pb2.InspectQueueRequest, caller: Caller
@@ -89,7 +89,7 @@ class QueueInspection:
             raise Refusal(Reason.UNKNOWN_GROUP, f"group {request.group[:249]} does not exist")
         if group.kind != entry_pb2.GROUP_QUEUE:
             raise Refusal(Reason.BAD_REQUEST, f"group {group.name} is not a queue")
-        found = self._keeper.dispatcher(group.group_id)
+        found = self._manager.dispatcher(group.group_id)
         if found is None:
             raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
         dispatcher, now_s = found
@@ -99,7 +99,7 @@ class QueueInspection:
         topics = filter(None, map(self._machine.topics.with_id, group.topics))
         for topic in sorted(topics, key=lambda topic: topic.name):
             for number in range(len(topic.partitions)) if sees_topic(caller, topic.name) else ():
-                if self._keeper.dispatcher(group.group_id) is None:
+                if self._manager.dispatcher(group.group_id) is None:
                     raise Refusal(Reason.NO_LEADER, "the leader or the queue has changed; retry")
                 partition = dispatcher.partitions.get((topic.topic_id, number))
                 if partition is not None:
@@ -118,13 +118,13 @@ def _partition_of(
         partition=number,
         ready=partition.ready(topic.partitions[number].next_offset, now_s),
         delayed=len(waiting),
-        in_hand=len(partition.in_hand),
+        in_hand=len(partition.in_flight),
     )
-    until_s = {offset: partition.in_hand[offset].until_s for offset in sorted(partition.in_hand)[:most]}
+    until_s = {offset: partition.in_flight[offset].until_s for offset in sorted(partition.in_flight)[:most]}
     until_s |= {offset: waiting[offset] for offset in sorted(waiting)[:most]}
     until_s |= dict.fromkeys(partition.first_ready(topic.partitions[number].next_offset, most), now_s)
     for offset in sorted(until_s):
-        held = partition.in_hand.get(offset)
+        held = partition.in_flight.get(offset)
         member = members.get(held.member_id) if held is not None else None
         described.records.add(
             offset=offset,

@@ -14,14 +14,14 @@ from functools import partial
 from typing import Any
 
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of, run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Place
+from quorumlog.node.raft_group.reader import DEFAULT_BYTES, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
+from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
-from quorumlog.node.service.group.queue.settler import Settler, Where
 from quorumlog.node.service.group.requests import group_named, settings_of
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.delays import PARTITIONS, lane_of, stay_ms, topic_of
@@ -40,17 +40,17 @@ class Lanes:
     def __init__(
         self,
         raft_group: RaftGroup,
-        settler: Settler,
+        ack_batcher: AckBatcher,
         do: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
         """`do` starts background work that may fail."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
-        self._settler = settler
+        self._ack_batcher = ack_batcher
         self._do = do
-        self._moving: dict[Where, asyncio.Task[None]] = {}
+        self._moving: dict[AckTarget, asyncio.Task[None]] = {}
 
-    def move_on(self, dispatcher: Dispatcher) -> None:
+    def forward_due(self, dispatcher: Dispatcher) -> None:
         """Start moving the jobs of a queue that are due."""
         topic = self._machine.topics.named(topic_of(dispatcher.group.group_id))
         if topic is None:
@@ -65,7 +65,7 @@ class Lanes:
         partition = dispatcher.partitions.get((topic.topic_id, lane))
         if partition is None:  # the queue has no position there yet
             return
-        where = Where(dispatcher.group.group_id, (topic.topic_id, lane), partition.granted_at)
+        where = AckTarget(dispatcher.group.group_id, (topic.topic_id, lane), partition.granted_at)
         offset = dispatcher.group.topics[topic.topic_id].offset(lane) or 0
         if where in self._moving or offset >= topic.partitions[lane].next_offset:
             return
@@ -77,7 +77,7 @@ class Lanes:
             task = self._moving[where] = self._do(self._move(where, topic, offset))
             task.add_done_callback(lambda _: self._moving.pop(where))
 
-    def _left_ms(self, where: Where, row: BatchRow) -> int | None:
+    def _left_ms(self, where: AckTarget, row: BatchRow) -> int | None:
         """Return the head job's remaining delay after this lane; None if it is not due to leave yet."""
         waited_ms = self._raft_group.stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
         wait_ms = row.last_timestamp_ms - row.first_timestamp_ms
@@ -85,10 +85,10 @@ class Lanes:
             return None
         return max(0, wait_ms - waited_ms)
 
-    async def _move(self, where: Where, topic: Topic, offset: int) -> None:
+    async def _move(self, where: AckTarget, topic: Topic, offset: int) -> None:
         """Move the jobs at the head of a lane. Raises Refusal, Corrupt, raft.errors."""
         reader = self._raft_group.reader
-        selected = await reader.select(Place(topic, where.place[1]), offset, DEFAULT_BYTES)
+        selected = await reader.select(TopicPartition(topic, where.place[1]), offset, DEFAULT_BYTES)
         message = await reader.message(selected)
         fetched = {each.base_offset: each for each in service_pb2.FetchResponse.FromString(message).batches}
         moves, gaps = [], [(offset, selected.gap_end)]  # gaps: of redacted jobs
@@ -101,13 +101,13 @@ class Lanes:
             gaps.append((offset, row.base_offset if row.base_offset in fetched else row.next_offset))
             offset = row.next_offset
         if gaps := [(first, end) for first, end in gaps if first < end]:
-            moves.append(self._settler.settle(where, gaps))
+            moves.append(self._ack_batcher.settle(where, gaps))
         for result in await asyncio.gather(*moves, return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
 
     async def _move_one(
-        self, where: Where, topic: Topic, fetched: service_pb2.FetchedBatch, left_ms: int
+        self, where: AckTarget, topic: Topic, fetched: service_pb2.FetchedBatch, left_ms: int
     ) -> None:
         header = batch_pb2.BatchHeader()
         header.CopyFrom(fetched.header)
@@ -146,7 +146,7 @@ class DelayService:
         if machine.topics.named(name) is None:
             creation = entry_pb2.CreateTopic(name=name, partitions=PARTITIONS)
             try:
-                await run_alone(
+                await propose_one(
                     self._raft_group, entry_pb2.Operation(create_topic=creation), left_s, solo=True
                 )
             except Refusal as refusal:

@@ -11,14 +11,14 @@ from quorumlog.node.machine.group.settled import Run, runs_of
 from quorumlog.node.machine.topics import unknown_id, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session import token_at
+from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.service.authorization import hiding_names, require_topic
 from quorumlog.node.service.call import Caller
+from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
-from quorumlog.node.service.group.queue.keeper import QueueKeeper
+from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.queue.queue_partition import Range
-from quorumlog.node.service.group.queue.settler import Where
 from quorumlog.node.service.refusal_table import failure_for, refused_for
-from quorumlog.node.service.rights import hiding_names, require_topic
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import HANDLER_TIMEOUT_MS
 from quorumlog.proto.reason import Reason
@@ -39,7 +39,7 @@ class MemberJobs:
     def __init__(
         self,
         raft_group: RaftGroup,
-        keeper: QueueKeeper,
+        manager: QueueManager,
         group: Group,
         member_id: int,
         join: service_pb2.MemberJoin,
@@ -51,19 +51,19 @@ class MemberJobs:
         self.member_id = member_id
         self._machine = raft_group.machine
         self._consensus = raft_group.consensus
-        self._keeper = keeper
+        self._manager = manager
         self._caller = caller
         self._held = self._jobs(join.jobs)
         self._wanted = join.want
         self._announces = join.announces
         self._wake = wake
-        self._news: list[service_pb2.GroupMessage] = []
+        self._updates: list[service_pb2.GroupMessage] = []
         self._settling: set[asyncio.Task[None]] = set()
-        keeper.attach(self)
+        manager.attach(self)
 
     # For the keeper.
 
-    def introduce(self, dispatcher: Dispatcher, now_s: float) -> None:
+    def report_in_flight(self, dispatcher: Dispatcher, now_s: float) -> None:
         self.lose(list(dispatcher.held(self.member_id, self._held, now_s)))
         dispatcher.want(self.member_id, self._wanted)
 
@@ -89,9 +89,9 @@ class MemberJobs:
     # For the session.
 
     async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:
-        if not self._keeper.is_attached(self):
+        if not self._manager.is_attached(self):
             return None
-        found = self._keeper.dispatcher(self.group_id)
+        found = self._manager.dispatcher(self.group_id)
         kind = message.WhichOneof("message")
         if kind == "settle":  # the response follows later, and the member may send more meanwhile
             while len(self._settling) >= _SETTLES_MAX:
@@ -103,20 +103,20 @@ class MemberJobs:
             self._wanted = message.want.records
             if found is not None:
                 found[0].want(self.member_id, self._wanted)
-                self._keeper.wake(self.group_id)
+                self._manager.wake(self.group_id)
         elif kind == "extend" and found is not None:
             for job in self._jobs(message.extend.ranges):
                 found[0].extend(job, found[1])
         elif kind == "give_back" and found is not None:
             for job in self._jobs(message.give_back.ranges):
                 found[0].give_back(job)
-            self._keeper.wake(self.group_id)
+            self._manager.wake(self.group_id)
         return None
 
-    def news(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
-        news, self._news = self._news, []
-        answers = [message for message in news if message.HasField("settled")]
-        others = [message for message in news if not message.HasField("settled")]
+    def updates(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
+        updates, self._updates = self._updates, []
+        answers = [message for message in updates if message.HasField("settled")]
+        others = [message for message in updates if not message.HasField("settled")]
         jobs = next((message.jobs for message in others if message.HasField("jobs")), None)
         if jobs is not None:  # one message costs less than two, and the user continues with the new jobs
             jobs.settled.extend(message.settled for message in answers)
@@ -125,22 +125,22 @@ class MemberJobs:
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
         """Release the member's unsettled jobs to other members."""
-        found = self._keeper.dispatcher(self.group_id)
+        found = self._manager.dispatcher(self.group_id)
         if found is not None:
             found[0].release(self.member_id)
-            self._keeper.wake(self.group_id)
+            self._manager.wake(self.group_id)
         return ()
 
     def end(self) -> None:
         """Handle the end of the stream. Settles in flight continue: they may commit, and nothing else would
         do them.
         """
-        self._keeper.detach(self)
+        self._manager.detach(self)
 
     # Internal.
 
     def _begin(self, jobs: Iterable[Job]) -> None:
-        found = self._keeper.dispatcher(self.group_id)
+        found = self._manager.dispatcher(self.group_id)
         if found is not None:
             for job in jobs:
                 found[0].begin(job)
@@ -149,7 +149,7 @@ class MemberJobs:
         answer = pb.MemberSettled(number=settle.number)
         results = await asyncio.gather(*map(self._settle_in, settle.jobs), return_exceptions=True)
         if settle.hand_out and not any(results):
-            results += await asyncio.gather(self._keeper.hand_out_now(self), return_exceptions=True)
+            results += await asyncio.gather(self._manager.dispatch_now(self), return_exceptions=True)
         for position, result in enumerate(results):
             if isinstance(result, Refusal) and result.refused.reason in _MOVED:
                 answer.refused.append(position)
@@ -161,7 +161,7 @@ class MemberJobs:
 
     async def _settle_in(self, jobs: service_pb2.SettledJobs) -> None:
         """Settle the member's outcomes for one partition. Raises Refusal, raft.errors."""
-        where = Where(self.group_id, (jobs.topic_id, jobs.partition), jobs.granted_at)
+        where = AckTarget(self.group_id, (jobs.topic_id, jobs.partition), jobs.granted_at)
         runs = list(runs_of(jobs.first, jobs.runs))
         self._check_offsets(jobs, [*runs, *((each.offset, each.offset + 1) for each in jobs.failed)])
         self._begin(
@@ -171,20 +171,20 @@ class MemberJobs:
         expired = [(each.offset, each.offset + 1) for each in jobs.failed if each.expired]
         if expired:
             why = "its sender has said until when it is of use"
-            work.append(self._keeper.settler.give_up(where, expired, entry_pb2.EXPIRED, why))
+            work.append(self._manager.ack_batcher.give_up(where, expired, entry_pb2.EXPIRED, why))
         if jobs.runs:
-            work.append(self._keeper.settler.settle(where, runs))
+            work.append(self._manager.ack_batcher.settle(where, runs))
         failed = [each for each in jobs.failed if not each.expired]
         work += [self._fail(where, each) for each in failed[:_AT_ONCE]]
         await _done(work)
         for first in range(_AT_ONCE, len(failed), _AT_ONCE):
             await _done([self._fail(where, each) for each in failed[first : first + _AT_ONCE]])
 
-    async def _fail(self, where: Where, failed: service_pb2.FailedJob) -> None:
+    async def _fail(self, where: AckTarget, failed: service_pb2.FailedJob) -> None:
         records = Range(failed.offset, 1, failed.attempt)
         delay_ms = failed.delay_ms if failed.HasField("delay_ms") else None
         why = failed.reason or "its consumer said so"
-        await self._keeper.fail(where, records, why, delay_ms, final=failed.final)
+        await self._manager.fail(where, records, why, delay_ms, final=failed.final)
 
     def _check_offsets(self, jobs: service_pb2.SettledJobs, runs: Iterable[Run]) -> None:
         """Raise Refusal for records that do not exist, or that the member may not settle.
@@ -229,7 +229,7 @@ class MemberJobs:
         ]
 
     def _tell(self, message: service_pb2.GroupMessage) -> None:
-        self._news.append(message)
+        self._updates.append(message)
         self._wake()
 
 

@@ -28,7 +28,7 @@ class Range:
     is_suspect: bool = False  # see QueuePartition
 
 
-class InHand(NamedTuple):
+class InFlight(NamedTuple):
     """The holder of an in-flight record, and its deadline."""
 
     member_id: int  # 0: the leader itself, which settles it
@@ -61,7 +61,7 @@ class QueuePartition:
         """`loads`: how many records each member has in flight, in all partitions."""
         self.granted_at = ownership.granted_at[partition]
         self.next_offset = ownership.offset(partition) or 0
-        self.in_hand: dict[int, InHand] = {}  # changed by _hold() and _let_go() alone
+        self.in_flight: dict[int, InFlight] = {}  # changed by _hold() and _release() alone
         self._loads = loads
         self._ownership = ownership
         self._partition = partition
@@ -111,13 +111,13 @@ class QueuePartition:
 
     def has(self, member_id: int, offset: int) -> bool:
         """Return whether this member holds the record."""
-        held = self.in_hand.get(offset)
+        held = self.in_flight.get(offset)
         return held is not None and held.member_id == member_id
 
     @property
     def isolating(self) -> set[int]:
         """The members that have an isolated record."""
-        return {self.in_hand[offset].member_id for offset in self._isolated if offset in self.in_hand}
+        return {self.in_flight[offset].member_id for offset in self._isolated if offset in self.in_flight}
 
     @property
     def has_isolated(self) -> bool:
@@ -138,7 +138,7 @@ class QueuePartition:
         found = {offset for offset in self._ready if self._is_open(offset)}
         offset = self._settled.done_until(self.first_new)
         while offset < end and len(found) < most:
-            if offset not in self.in_hand and offset not in self._due:
+            if offset not in self.in_flight and offset not in self._due:
                 found.add(offset)
             offset = self._settled.done_until(offset + 1)
         return sorted(found)[:most]
@@ -150,19 +150,19 @@ class QueuePartition:
 
         `isolated`: it may get an isolated one.
         """
-        most = min(most, MAX_IN_HAND - len(self.in_hand))
+        most = min(most, MAX_IN_HAND - len(self.in_flight))
         if most <= 0:
             return None
         found = self._take_ready(most, isolated=isolated) or self._take_new(most, end)
         if found is not None:
             offsets = range(found.first, found.first + found.count)
-            assert self.in_hand.keys().isdisjoint(offsets), f"{found} is given out twice"
+            assert self.in_flight.keys().isdisjoint(offsets), f"{found} is given out twice"
             self.take(member_id, found, until_s)
         return found
 
     def take(self, member_id: int, records: Range, until_s: float) -> None:
         """Note that a member has these records."""
-        held = InHand(member_id, records.attempt, until_s)
+        held = InFlight(member_id, records.attempt, until_s)
         for offset in range(records.first, records.first + records.count):
             self._hold(offset, held)
 
@@ -172,12 +172,12 @@ class QueuePartition:
         `end` is the partition's end. A member's claims are not trusted.
         """
         for offset in range(records.first, records.first + records.count):
-            known = self.in_hand.get(offset)
+            known = self.in_flight.get(offset)
             one = Range(offset, 1, records.attempt)
             is_its_own = known is not None and known.member_id == member_id
             is_free = known is None and self.next_offset <= offset < end and self._is_open(offset)
-            if is_its_own or (is_free and len(self.in_hand) < MAX_IN_HAND):
-                self._hold(offset, InHand(member_id, one.attempt, until_s, bool(known and known.is_begun)))
+            if is_its_own or (is_free and len(self.in_flight) < MAX_IN_HAND):
+                self._hold(offset, InFlight(member_id, one.attempt, until_s, bool(known and known.is_begun)))
                 if offset >= self.next_offset:
                     heapq.heappush(self._apart, offset)
             else:
@@ -186,33 +186,33 @@ class QueuePartition:
     def give_back(self, member_id: int, offsets: Iterable[int]) -> None:
         """Note that a member has not begun with these records."""
         for offset in offsets:
-            held = self.in_hand.get(offset)
+            held = self.in_flight.get(offset)
             if held is not None and held.member_id == member_id:
-                self._let_go(offset)
+                self._release(offset)
                 heapq.heappush(self._ready, offset)
 
     def extend(self, member_id: int, offsets: Iterable[int], until_s: float) -> None:
         """Give a member more time for these records."""
         for offset in offsets:
-            held = self.in_hand.get(offset)
+            held = self.in_flight.get(offset)
             if held is not None and held.member_id == member_id:
-                self.in_hand[offset] = held._replace(until_s=until_s)
+                self.in_flight[offset] = held._replace(until_s=until_s)
 
     def begin(self, member_id: int, offsets: Iterable[int]) -> None:
         """Note that a member begins to work on these records."""
         for offset in offsets:
             if self.has(member_id, offset):
-                self.in_hand[offset] = self.in_hand[offset]._replace(is_begun=True)
+                self.in_flight[offset] = self.in_flight[offset]._replace(is_begun=True)
 
     def overdue(self, members: Collection[int], connected: Collection[int], now_s: float) -> list[int]:
         """Return the records that have failed by a timeout or a lost member. Take back other lost ones."""
         late = []
-        for offset, held in list(self.in_hand.items()):
+        for offset, held in list(self.in_flight.items()):
             if held.until_s > now_s and (held.member_id == 0 or held.member_id in members):
                 continue
             is_lost = held.member_id != 0 and held.member_id not in connected
             if not self._is_open(offset):  # retention was faster
-                self._let_go(offset)
+                self._release(offset)
             elif is_lost and not (held.is_begun and offset in self._isolated):
                 self._suspects.add(offset)
                 self._isolated.update([offset] * held.is_begun)
@@ -223,18 +223,18 @@ class QueuePartition:
 
     def drop_deleted(self) -> None:
         """Free the members of records that retention or a trim has deleted: they may never settle them."""
-        if not self.in_hand and not self._suspects:
+        if not self.in_flight and not self._suspects:
             return
         start = self._offset
-        for offset in [offset for offset in self.in_hand if offset < start]:
-            self._let_go(offset)
+        for offset in [offset for offset in self.in_flight if offset < start]:
+            self._release(offset)
         self._clear(0, start)
 
     def withdraw(self, end: int) -> list[Run]:
         """Stop dispatching below this offset. Return the records there that no member holds."""
         self.next_offset = max(self.next_offset, end)
         taken = Settled(self._settled.runs)
-        for offset in self.in_hand:
+        for offset in self.in_flight:
             taken.add((offset, offset + 1))
         runs, first = [], taken.done_until(self._offset)
         while first < end:
@@ -246,20 +246,20 @@ class QueuePartition:
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
         """Apply outcomes from the log."""
         for first, end in runs_of(settle.first, settle.runs):
-            for offset in _among(first, end, self.in_hand):
-                self._let_go(offset)
+            for offset in _among(first, end, self.in_flight):
+                self._release(offset)
             self._clear(first, end)
         for each in settle.failed:
-            failure, held = self._settled.failed.get(each.offset), self.in_hand.get(each.offset)
+            failure, held = self._settled.failed.get(each.offset), self.in_flight.get(each.offset)
             if failure is None or failure.attempts != each.attempts:
                 continue  # it came late
             if held is None or held.attempt <= each.attempts:
-                self._let_go(each.offset)
+                self._release(each.offset)
                 self._wait(each.offset, now_s + each.delay_ms / 1000)
                 if each.offset >= self.next_offset:
                     heapq.heappush(self._apart, each.offset)
 
-    def make_up(self, since_ms: Callable[[int], int], now_s: float) -> None:
+    def credit_waits(self, since_ms: Callable[[int], int], now_s: float) -> None:
         """Credit the time that records waited under earlier leaders. For `since_ms`, see Stopwatch."""
         inherited, self._inherited = self._inherited, []
         for offset in inherited:
@@ -270,8 +270,8 @@ class QueuePartition:
 
     def close(self) -> None:
         """Release all records, because the partition's position was moved or it was deleted."""
-        for offset in list(self.in_hand):
-            self._let_go(offset)
+        for offset in list(self.in_flight):
+            self._release(offset)
 
     def _clear(self, first: int, end: int) -> None:
         """Clear the suspect status of these records."""
@@ -279,13 +279,13 @@ class QueuePartition:
             self._suspects.difference_update(_among(first, end, self._suspects))
             self._isolated.difference_update(_among(first, end, self._isolated))
 
-    def _hold(self, offset: int, held: InHand) -> None:
-        self._let_go(offset)
-        self.in_hand[offset] = held
+    def _hold(self, offset: int, held: InFlight) -> None:
+        self._release(offset)
+        self.in_flight[offset] = held
         self._loads[held.member_id] += 1
 
-    def _let_go(self, offset: int) -> None:
-        held = self.in_hand.pop(offset, None)
+    def _release(self, offset: int) -> None:
+        held = self.in_flight.pop(offset, None)
         if held is not None:
             self._loads[held.member_id] -= 1
             if not self._loads[held.member_id]:
@@ -305,13 +305,13 @@ class QueuePartition:
         found, passed = None, []
         while self._ready and found is None:
             first = heapq.heappop(self._ready)
-            if first in self.in_hand or not self._is_open(first):
+            if first in self.in_flight or not self._is_open(first):
                 continue
             if first in self._isolated and not isolated:
                 passed.append(first)
                 continue
             end = first + 1
-            while self._ready and self._ready[0] == end < first + most and self._goes_along(end, first):
+            while self._ready and self._ready[0] == end < first + most and self._extends_range(end, first):
                 heapq.heappop(self._ready)
                 end += 1
             found = Range(first, end - first, self.attempt(first), first in self._suspects)
@@ -319,9 +319,9 @@ class QueuePartition:
             heapq.heappush(self._ready, offset)
         return found
 
-    def _goes_along(self, offset: int, first: int) -> bool:
+    def _extends_range(self, offset: int, first: int) -> bool:
         """Return whether a ready record can join the range that begins with `first`."""
-        is_free = offset not in self.in_hand and self._is_open(offset)
+        is_free = offset not in self.in_flight and self._is_open(offset)
         is_alike = (offset in self._suspects) == (first in self._suspects)
         is_shared = self._isolated.isdisjoint((first, offset))
         return is_free and is_alike and is_shared and self.attempt(offset) == self.attempt(first)

@@ -1,4 +1,4 @@
-"""ReadFitness on a scripted consensus and a virtual clock."""
+"""ReadReadiness on a scripted consensus and a virtual clock."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import selectors
 
 import pytest
 
-from quorumlog.node.raft_group.read_fitness import ReadFitness
+from quorumlog.node.raft_group.read_readiness import ReadReadiness
 from quorumlog.raft.base.errors import NotConfirmed
 
 
@@ -46,19 +46,19 @@ class Follower:
 
 
 def run(scenario):
-    """Run `scenario(node, fitness)` on a healthy node, and return how often the node became stale."""
+    """Run `scenario(node, readiness)` on a healthy node, and return how often the node became stale."""
     transitions = []
 
     async def main():
         node = Follower()
-        fitness = ReadFitness(node, 1.6)
-        fitness.on_stale.append(lambda: transitions.append(1))
-        fitness.start()
-        assert fitness.why_unready
+        readiness = ReadReadiness(node, 1.6)
+        readiness.on_stale.append(lambda: transitions.append(1))
+        readiness.start()
+        assert readiness.why_unready
         await asyncio.sleep(1.1)
-        assert not fitness.why_unready
-        await scenario(node, fitness)
-        fitness.stop()
+        assert not readiness.why_unready
+        await scenario(node, readiness)
+        readiness.stop()
 
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         runner.run(main())
@@ -67,22 +67,22 @@ def run(scenario):
 
 @pytest.mark.parametrize("step", ["round_trip_s", "apply_s"])
 def test_a_stuck_node_becomes_stale_after_the_limit_and_recovers(step):
-    async def scenario(node, fitness):
+    async def scenario(node, readiness):
         setattr(node, step, math.inf)
         await asyncio.sleep(1.5)
-        assert not fitness.is_stale
+        assert not readiness.is_stale
         await asyncio.sleep(0.7)
-        assert "lags behind the leader n1" in fitness.why_stale
+        assert "lags behind the leader n1" in readiness.why_stale
         setattr(node, step, 0.001)
         await asyncio.sleep(2)
-        assert not fitness.is_stale
+        assert not readiness.is_stale
 
     assert run(scenario) == 1
 
 
 @pytest.mark.parametrize(("lag_s", "transitions"), [(0.5, 0), (0.8, 0), (1.2, 1), (3, 1)])
 def test_a_steady_lag_does_not_make_a_node_flap(lag_s, transitions):
-    async def scenario(node, fitness):
+    async def scenario(node, readiness):
         node.apply_s = lag_s
         await asyncio.sleep(60)
 
@@ -90,7 +90,7 @@ def test_a_steady_lag_does_not_make_a_node_flap(lag_s, transitions):
 
 
 def test_a_blocked_event_loop_does_not_make_a_node_stale():
-    async def scenario(node, fitness):
+    async def scenario(node, readiness):
         for _ in range(20):
             asyncio.get_running_loop().now_s += 5
             await asyncio.sleep(0.6)
@@ -99,7 +99,7 @@ def test_a_blocked_event_loop_does_not_make_a_node_stale():
 
 
 def test_a_node_that_awaits_its_disk_is_stale_at_once():
-    async def scenario(node, fitness):
+    async def scenario(node, readiness):
         node.round_trip_s, node.awaits_disk = math.inf, True
         await asyncio.sleep(0.3)
 
@@ -107,13 +107,13 @@ def test_a_node_that_awaits_its_disk_is_stale_at_once():
 
 
 def test_confirm_does_not_count_a_probe_that_began_before_it():
-    async def scenario(node, fitness):
+    async def scenario(node, readiness):
         node.round_trip_s = 0.1
-        earlier = asyncio.create_task(fitness.confirm(5))
+        earlier = asyncio.create_task(readiness.confirm(5))
         await asyncio.sleep(0.05)
         node.round_trip_s = math.inf
-        await fitness.confirm(5)
+        await readiness.confirm(5)
         assert earlier.done()
-        assert fitness.is_stale
+        assert readiness.is_stale
 
     run(scenario)

@@ -1,4 +1,4 @@
-"""Settler: replicates the outcomes of jobs.
+"""AckBatcher: replicates the outcomes of jobs.
 
 One round of proposals is in flight at a time, for all queues. Outcomes that arrive meanwhile join the next
 round. So the busier the queues are, the more records share an entry and its fsync.
@@ -12,18 +12,18 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from quorumlog.node.machine.group.settled import Failure, Run, Settled, failed_records, lengths_of
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.group.assignors import Place
+from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import OutcomeUnknown
 
 
-class Where(NamedTuple):
+class AckTarget(NamedTuple):
     """A partition of a queue, as of its last seek."""
 
     group_id: int
-    place: Place
+    place: PartitionKey
     granted_at: int
 
     def settle_runs(self, runs: Iterable[Run]) -> entry_pb2.Settle:
@@ -40,23 +40,23 @@ class Where(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Gathered:
+class _AckBatch:
     """Outcomes that are proposed together, and their waiters."""
 
     settled: Settled = field(default_factory=Settled)
     proposed: asyncio.Future[None] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
 
 
-class Settler:
+class AckBatcher:
     """Batches the outcomes of all members into shared proposals."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
-        self._gathered: dict[Where, _Gathered] = {}
+        self._gathered: dict[AckTarget, _AckBatch] = {}
         self._task: asyncio.Task[None] | None = None
 
     async def settle(
-        self, where: Where, runs: Iterable[Run], failed: Iterable[tuple[int, Failure]] = ()
+        self, where: AckTarget, runs: Iterable[Run], failed: Iterable[tuple[int, Failure]] = ()
     ) -> None:
         """Return when these outcomes are committed. Raises Refusal, raft.errors.
 
@@ -64,7 +64,7 @@ class Settler:
         """
         gathered = self._gathered.get(where)
         if gathered is None:
-            gathered = self._gathered[where] = _Gathered()
+            gathered = self._gathered[where] = _AckBatch()
         for run in runs:
             gathered.settled.add(run)
         for offset, failure in failed:
@@ -74,11 +74,13 @@ class Settler:
             self._begin()
         await asyncio.shield(gathered.proposed)
 
-    async def give_up(self, where: Where, runs: Iterable[Run], why: entry_pb2.GivenUp, reason: str) -> None:
+    async def give_up(
+        self, where: AckTarget, runs: Iterable[Run], why: entry_pb2.GivenUp, reason: str
+    ) -> None:
         """Settle records that no member has done. Raises Refusal, raft.errors."""
         operation = where.settle_runs(runs)
         operation.given_up, operation.reason = why, reason
-        await run_alone(self._raft_group, entry_pb2.Operation(settle=operation), PROPOSAL_S)
+        await propose_one(self._raft_group, entry_pb2.Operation(settle=operation), PROPOSAL_S)
 
     def stop(self) -> None:
         """Propose nothing more."""
@@ -95,11 +97,11 @@ class Settler:
             together, self._gathered = self._gathered, {}
             await asyncio.gather(*(self._propose(*each) for each in together.items()))
 
-    async def _propose(self, where: Where, gathered: _Gathered) -> None:
+    async def _propose(self, where: AckTarget, gathered: _AckBatch) -> None:
         settle = where.settle_runs(gathered.settled.runs)
         settle.failed.extend(failed_records(gathered.settled.failed.items()))
         try:
-            await run_alone(self._raft_group, entry_pb2.Operation(settle=settle), PROPOSAL_S)
+            await propose_one(self._raft_group, entry_pb2.Operation(settle=settle), PROPOSAL_S)
         except BaseException as error:
             _fail(gathered, error)
             if not isinstance(error, Exception):
@@ -118,7 +120,7 @@ class Settler:
             _fail(gathered, asyncio.CancelledError())
 
 
-def _fail(gathered: _Gathered, error: BaseException) -> None:
+def _fail(gathered: _AckBatch, error: BaseException) -> None:
     """Fail all waiters, so that none assumes that an unsettled record is settled."""
     known = error if isinstance(error, Exception) else OutcomeUnknown("this node is no longer the leader")
     gathered.proposed.set_exception(known)

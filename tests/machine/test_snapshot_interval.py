@@ -8,32 +8,32 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.node.machine.state_cut import StateCut
-from quorumlog.node.machine.state_interval import LOG_PER_STATE, SEGMENTS_MAX, StateInterval
+from quorumlog.node.machine.snapshot import SnapshotCapture
+from quorumlog.node.machine.state_interval import LOG_PER_SNAPSHOT, SEGMENTS_MAX, SnapshotInterval
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.errors import SnapshotLost
 from quorumlog.storage.log import Log
 from tests.support.commands import IDENTITY, create, delete, machine_on_log
 
 
-def cut_of(size: int) -> StateCut:
+def capture_of(size: int) -> SnapshotCapture:
     """A state of about that size."""
-    return StateCut(entry_pb2.StateSnapshot(membership=bytes(size)), [])
+    return SnapshotCapture(entry_pb2.StateSnapshot(membership=bytes(size)), [])
 
 
 def test_the_log_grows_by_four_times_the_state_before_the_newest() -> None:
-    interval = StateInterval()
+    interval = SnapshotInterval()
     assert interval.is_due(1), "the first segment is followed by a state"
-    interval.made(cut_of(100))
+    interval.made(capture_of(100))
     assert interval.is_due(1), "there was none before the newest"
-    interval.made(cut_of(100))
-    size = len(cut_of(100).to_bytes())
-    assert not interval.is_due(LOG_PER_STATE * size - 1)
+    interval.made(capture_of(100))
+    size = len(capture_of(100).to_bytes())
+    assert not interval.is_due(LOG_PER_SNAPSHOT * size - 1)
     assert interval.is_due(1)
 
 
 def test_a_large_state_is_written_after_a_number_of_segments() -> None:
-    interval = StateInterval()
+    interval = SnapshotInterval()
     interval.start(1 << 30, 1 << 30)
     assert [interval.is_due(1) for _ in range(SEGMENTS_MAX)] == [False] * (SEGMENTS_MAX - 1) + [True]
 
@@ -41,23 +41,23 @@ def test_a_large_state_is_written_after_a_number_of_segments() -> None:
 @pytest.mark.parametrize("seed", range(5))
 def test_who_begins_with_any_state_writes_the_same_ones(seed: int) -> None:
     dice = random.Random(seed)
-    rolls = [(dice.randint(1, 5_000), cut_of(dice.randint(0, 3_000))) for _ in range(200)]
+    rolls = [(dice.randint(1, 5_000), capture_of(dice.randint(0, 3_000))) for _ in range(200)]
 
-    def states(interval: StateInterval, first: int) -> dict[int, tuple[int, int]]:
+    def states(interval: SnapshotInterval, first: int) -> dict[int, tuple[int, int]]:
         """Roll -> what its state says of the one before, and its size."""
         found = {}
-        for number, (segment_bytes, cut) in enumerate(rolls[first:], first):
+        for number, (segment_bytes, capture) in enumerate(rolls[first:], first):
             if interval.is_due(segment_bytes):
-                found[number] = interval.newest_bytes, len(cut.to_bytes())
-                interval.made(cut)
+                found[number] = interval.newest_bytes, len(capture.to_bytes())
+                interval.made(capture)
             if dice.random() < 0.5:
                 interval.sealed()
         return found
 
-    everywhere = states(StateInterval(), 0)
+    everywhere = states(SnapshotInterval(), 0)
     assert len(everywhere) < 150
     for number, sizes in everywhere.items():
-        late = StateInterval()
+        late = SnapshotInterval()
         late.start(*sizes)
         assert states(late, number + 1).items() == {*everywhere.items()} - {
             each for each in everywhere.items() if each[0] <= number
@@ -65,14 +65,14 @@ def test_who_begins_with_any_state_writes_the_same_ones(seed: int) -> None:
 
 
 def test_a_state_that_is_written_is_not_kept_in_memory() -> None:
-    interval = StateInterval()
-    cut = cut_of(100)
-    interval.made(cut)
+    interval = SnapshotInterval()
+    capture = capture_of(100)
+    interval.made(capture)
     interval.sealed()
-    assert isinstance(interval._newest, StateCut), "its bytes are not made yet"
-    cut.to_bytes()
+    assert isinstance(interval._newest, SnapshotCapture), "its bytes are not made yet"
+    capture.to_bytes()
     interval.sealed()
-    assert interval._newest == len(cut.to_bytes())
+    assert interval._newest == len(capture.to_bytes())
 
 
 def states_of(directory: Path) -> dict[str, bytes]:

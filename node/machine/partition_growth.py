@@ -14,7 +14,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 
 
-class Growth(Part):
+class PartitionGrowth(Part):
     """Applies add_partitions to a topic and to the groups that read it."""
 
     def __init__(self, parts: Parts) -> None:

@@ -1,4 +1,4 @@
-"""CapacityWatch: periodic upkeep of the state machine's bounded tables, on every node.
+"""CapacityMonitor: periodic upkeep of the state machine's bounded tables, on every node.
 
 It raises the alarm for nearly full tables, logs refusals, and encodes idle groups ahead of the next snapshot.
 """
@@ -14,14 +14,14 @@ from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.raft.base.alarms import Alarm
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.service.capacity_watch")  # operators filter by this name
 
 CHECK_S: Final = 0.5
 _LOG_S: Final = 60.0  # between two lines about one table
 _GROUPS_PER_TURN: Final = 16  # about 2 ms
 
 
-class CapacityWatch:
+class CapacityMonitor:
     """Applied entries schedule the next check, so an idle node does no work."""
 
     def __init__(self, raft_group: RaftGroup) -> None:

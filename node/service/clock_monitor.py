@@ -1,4 +1,4 @@
-"""ClockWatch: compares the cluster's clock with the log's time and with elapsed time, at the leader.
+"""ClockMonitor: compares the cluster's clock with the log's time and with elapsed time, at the leader.
 
 - A forward step is recorded in the log: a process that starts later must not take it for time that passed.
 - If the log's time is ahead, it raises an alarm. Only an operator rewinds the log, since the clocks may be
@@ -23,14 +23,14 @@ from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.proposal import Committed, Proposal
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.service.clock_watch")  # operators filter by this name
 
 LOOK_S: Final = 0.5
 STEP_MS_MIN: Final = 2_000  # clocks that agree may differ by a second in either direction
 AHEAD_MS_MAX: Final = 60_000  # a smaller lead ends before anyone could react
 
 
-class ClockWatch:
+class ClockMonitor:
     """Detects clock steps and a log time that is ahead, and rewinds that time on request."""
 
     def __init__(self, raft_group: RaftGroup) -> None:

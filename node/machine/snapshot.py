@@ -19,7 +19,7 @@ class _Frozen(NamedTuple):
     parts: Sequence[Saved]
 
 
-class StateCut:
+class SnapshotCapture:
     """A frozen state that any thread can encode.
 
     - The bytes are the same on every node, whatever the machine has applied meanwhile.

@@ -1,4 +1,4 @@
-"""GroupKeeper: runs the coordinator while this node leads, and proposes what it decides."""
+"""GroupManager: runs the coordinator while this node leads, and proposes what it decides."""
 
 from __future__ import annotations
 
@@ -11,30 +11,30 @@ from typing import Final, Protocol
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Place
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.raft_group.yield_budget import sliced, yield_now
 from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator, LeaseClock
 from quorumlog.node.service.group.expiry import expired, unused_names
-from quorumlog.node.service.group.queue.keeper import QueueKeeper
-from quorumlog.node.service.group.readers import Readers
+from quorumlog.node.service.group.queue.manager import QueueManager
+from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import Corrupt
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.service.group.keeper")  # operators filter by this name
 
 _CONFIRM_S: Final = 5.0
 _STEP_PAUSE_S: Final = 0.05  # between the steps of a large assignment: no write waits for two of them
 _LOOK_S_MAX: Final = 0.5  # the lease clock advances by at most a second per reading
 _EXPIRY_S: Final = 60.0
 
-Holdings = dict[int, list[tuple[int, int]]]  # member id -> its (topic id, partition) pairs
+Assignments = dict[int, list[tuple[int, int]]]  # member id -> its (topic id, partition) pairs
 
 
 class Session(Protocol):
@@ -46,20 +46,20 @@ class Session(Protocol):
         """End with this error."""
 
 
-class GroupKeeper:
+class GroupManager:
     """Connects the coordinator to the log and to the members' sessions."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._sessions: dict[int, tuple[Session, int]] = {}  # the newest of each member, and its group's id
         self._raft_group = raft_group
         self._machine = raft_group.machine
-        self.readers = Readers(self._machine.topics)
-        self._coordinator = Coordinator(self._machine.groups, self._machine.topics, self.readers)
-        self.queues = QueueKeeper(raft_group, self.readers)
+        self.subscribers = Subscribers(self._machine.topics)
+        self._coordinator = Coordinator(self._machine.groups, self._machine.topics, self.subscribers)
+        self.queues = QueueManager(raft_group, self.subscribers)
         self._clock: LeaseClock | None = None  # while this node coordinates
         self._awake = Signal()
         self._topics_seen = 0, 0, 0
-        self._holdings: dict[int, Holdings] = {}  # by group id; built on demand
+        self._assignments: dict[int, Assignments] = {}  # by group id; built on demand
         raft_group.consensus.on_applied.append(self._on_applied)
 
     # For the members' sessions.
@@ -84,26 +84,28 @@ class GroupKeeper:
             self._coordinator.disconnected(member, self._clock())
             self._awake.fire()
 
-    def heard(self, member: Member) -> None:
+    def on_heartbeat(self, member: Member) -> None:
         """Note that a member is alive."""
         if self._clock is not None:
-            self._coordinator.heard(member, self._clock())
+            self._coordinator.on_heartbeat(member, self._clock())
 
-    def works(self, group_id: int, member: Member, busy_ms: int) -> None:
+    def on_poll_delay(self, group_id: int, member: Member, busy_ms: int) -> None:
         """Record how long a member has not polled."""
-        if self._clock is not None and self._coordinator.works(group_id, member, busy_ms, self._clock()):
+        if self._clock is not None and self._coordinator.on_poll_delay(
+            group_id, member, busy_ms, self._clock()
+        ):
             self._awake.fire()
 
     def held_by(self, group: Group, member_id: int) -> Sequence[tuple[int, int]]:
         """Return a member's (topic id, partition) pairs. The object is the same until the next rebalance."""
-        holdings = self._holdings.get(group.group_id)
-        if holdings is None:
-            holdings = self._holdings[group.group_id] = {}
+        assignments = self._assignments.get(group.group_id)
+        if assignments is None:
+            assignments = self._assignments[group.group_id] = {}
             for topic_id, ownership in group.topics.items():
                 for partition, owner in enumerate(ownership.owners):
                     if owner:
-                        holdings.setdefault(owner, []).append((topic_id, partition))
-        return holdings.get(member_id, ())
+                        assignments.setdefault(owner, []).append((topic_id, partition))
+        return assignments.get(member_id, ())
 
     # Leading.
 
@@ -121,14 +123,14 @@ class GroupKeeper:
         moved = [group_id for group_id, moves in changed.items() if moves]
         for group_id in moved:
             found = groups.find(group_id)
-            self.readers.follow(group_id, None if isinstance(found, Refused) else found)
-            self._holdings.pop(group_id, None)
+            self.subscribers.follow(group_id, None if isinstance(found, Refused) else found)
+            self._assignments.pop(group_id, None)
         if topics.version != self._topics_seen:
             # The state machine reports the groups that a deletion or new partitions concern.
             newest_id, self._topics_seen = self._topics_seen[1], topics.version
-            self.readers.topics_changed()
+            self.subscribers.topics_changed()
             if self._clock is not None:
-                moved += self.readers.subscribed_to(topics.created_after(newest_id))
+                moved += self.subscribers.subscribed_to(topics.created_after(newest_id))
                 self._coordinator.topics_changed(self._clock())
                 self._awake.fire()
         self.queues.applied(moved)
@@ -153,7 +155,7 @@ class GroupKeeper:
             except (RaftError, TimeoutError):
                 await asyncio.sleep(0.1)
         clock = self._clock = LeaseClock(asyncio.get_running_loop().time)
-        self.readers.topics_changed()
+        self.subscribers.topics_changed()
         self._coordinator.start(clock())
         # Not a TaskGroup: it ends its tasks in any order, and a simulated run could not be repeated.
         work = [
@@ -193,7 +195,7 @@ class GroupKeeper:
 
     async def _clean(self, operation: entry_pb2.Operation, what: str) -> None:
         try:
-            await run_alone(self._raft_group, operation, PROPOSAL_S)
+            await propose_one(self._raft_group, operation, PROPOSAL_S)
             logger.info("deleted %s, which expired after a long time without use", what)
         except (Refusal, RaftError) as error:  # in use again, or retried at the next check
             logger.debug("did not delete expired %s: %s", what, error)
@@ -207,7 +209,9 @@ class GroupKeeper:
             if queue_id is not None and isinstance(self._machine.groups.find(queue_id), Refused):
                 deletion = entry_pb2.DeleteTopic(topic_id=topic.topic_id)
                 with contextlib.suppress(Refusal, RaftError):  # retried at the next check
-                    await run_alone(self._raft_group, entry_pb2.Operation(delete_topic=deletion), PROPOSAL_S)
+                    await propose_one(
+                        self._raft_group, entry_pb2.Operation(delete_topic=deletion), PROPOSAL_S
+                    )
 
     async def _look_at(self, group_id: int, now_s: float) -> None:
         """Replicate the next decision about a group. An error does not affect other groups."""
@@ -216,7 +220,7 @@ class GroupKeeper:
             if operation is None:
                 await yield_now()
             elif await self._add_start_offsets(operation.assign_partitions):
-                await run_alone(self._raft_group, operation, PROPOSAL_S)
+                await propose_one(self._raft_group, operation, PROPOSAL_S)
                 if sum(len(each.partitions) for each in operation.assign_partitions.topics) >= MOVES_MAX:
                     await asyncio.sleep(_STEP_PAUSE_S)
         except Refusal as refusal:  # the group has changed since, or the state is full
@@ -247,7 +251,7 @@ class GroupKeeper:
         if (topic := self._machine.topics.with_id(topic_id)) is None:
             return 0
         try:
-            place = Place(topic, partition)
+            place = TopicPartition(topic, partition)
             return (await self._raft_group.lookups.offset_at_time(place, time_ms, or_earlier=True))[0]
         except Corrupt as error:
             logger.warning(

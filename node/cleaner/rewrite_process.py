@@ -16,7 +16,7 @@ from quorumlog.storage.log import Log
 MODULE: Final = "quorumlog.storage.archive"
 
 
-async def condense(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> list[Outcome]:
+async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> list[Outcome]:
     """Execute orders on this node. Cancellation ends the child process.
 
     Afterwards the archive has the files of each topic whose orders all succeeded, and no files of the others.

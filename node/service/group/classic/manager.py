@@ -1,4 +1,4 @@
-"""ClassicKeeper: runs the rebalancers while this node leads, and replicates what they decide."""
+"""ClassicManager: runs the rebalancers while this node leads, and replicates what they decide."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quorumlog.node.machine.group.memberships import MAX_ALL_JOINS, MAX_MEMBERS
 from quorumlog.node.machine.result import table_full
 from quorumlog.node.machine.topics import Topics
 from quorumlog.node.raft_group.leadership import not_leader
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
@@ -25,14 +25,14 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MIB
 from quorumlog.raft.base.errors import OutcomeUnknown, RaftError
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.service.group.classic.keeper")  # operators filter by this name
 
 GROUP_BYTES_MAX: Final = 4 * MIB  # of metadata and assignments: a generation is one entry
 _TICK_S: Final = 0.05
 _RETRY_S: Final = 0.5
 
 
-class ClassicKeeper:
+class ClassicManager:
     """Coordinates classic groups. It runs even without the Kafka listener, so that members expire."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
@@ -72,7 +72,7 @@ class ClassicKeeper:
         found = self._rebalancers.get(name)
         return found is not None and found.state in (State.PREPARING, State.COMPLETING)
 
-    def check_room(self, name: str, members: int, size: int) -> None:
+    def check_capacity(self, name: str, members: int, size: int) -> None:
         """Raise GroupError unless a group may grow by this many members and bytes."""
         all_members, all_bytes = map(sum, zip((members, size), *self._usage.values(), strict=True))
         own_bytes = self._usage.get(name, (0, 0))[1] + size
@@ -173,7 +173,7 @@ class ClassicKeeper:
                     break
                 operation = _leaving(group, [])  # once this is applied, the earlier ones are too
             try:
-                await run_alone(self._raft_group, operation, PROPOSAL_S)
+                await propose_one(self._raft_group, operation, PROPOSAL_S)
             except (Refusal, RaftError) as error:
                 logger.info("group %s: %s", name, error)
                 is_unsure |= isinstance(error, OutcomeUnknown)

@@ -13,7 +13,7 @@ from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.keyring import BadKeys
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.security.key_watch")  # operators filter by this name
 
 LOOK_S: Final = 1.0
 _TIMEOUT_S: Final = 3.0
@@ -22,7 +22,7 @@ _TIMEOUT_S: Final = 3.0
 ROTATE_AT: Final = 1 << 30
 
 
-class KeyWatch:
+class KeyMonitor:
     """Watches the key source and the cluster's key.
 
     A node without keys has one too: the cluster may use a key.

@@ -1,4 +1,4 @@
-"""QueueKeeper: runs a dispatcher for each queue while this node leads."""
+"""QueueManager: runs a dispatcher for each queue while this node leads."""
 
 from __future__ import annotations
 
@@ -13,28 +13,28 @@ from typing import Any, Final, Protocol
 
 from quorumlog.node.machine.group.settled import Failure, Settled
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, run_alone
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Place as TopicPlace
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.raft_group.yield_budget import YieldBudget
-from quorumlog.node.service.group.assignors import Place
+from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.coordinator import LeaseClock
+from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
 from quorumlog.node.service.group.queue.dead_letters import DeadLetters
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
 from quorumlog.node.service.group.queue.gaps import Gaps
 from quorumlog.node.service.group.queue.lanes import Lanes
 from quorumlog.node.service.group.queue.queue_partition import Range
-from quorumlog.node.service.group.queue.settler import Settler, Where
-from quorumlog.node.service.group.readers import Readers
+from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import KeyMissing, NotHere, StorageError
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.service.group.queue.keeper")  # operators filter by this name
 
 BACK_OFF_MS: Final = 1_000, 5_000, 30_000, 120_000, 600_000  # after the first failure, the second, ...
 _SPREAD: Final = 0.2  # jitter, so that jobs that failed together are not retried together
@@ -52,7 +52,7 @@ class QueueMember(Protocol):
     group_id: int
     member_id: int
 
-    def introduce(self, dispatcher: Dispatcher, now_s: float) -> None:
+    def report_in_flight(self, dispatcher: Dispatcher, now_s: float) -> None:
         """Report the member's in-flight jobs and its limit to a new leader's dispatcher."""
 
     def give(self, jobs: Iterable[Job]) -> None:
@@ -62,14 +62,14 @@ class QueueMember(Protocol):
         """Tell the member that these jobs were reassigned."""
 
 
-class QueueKeeper:
+class QueueManager:
     """Connects dispatchers to the log and to members, and settles the jobs that no member does."""
 
-    def __init__(self, raft_group: RaftGroup, readers: Readers) -> None:
-        self.settler = Settler(raft_group)
+    def __init__(self, raft_group: RaftGroup, subscribers: Subscribers) -> None:
+        self.ack_batcher = AckBatcher(raft_group)
         self._raft_group = raft_group
         self._machine = raft_group.machine
-        self._readers = readers
+        self._subscribers = subscribers
         self._dead_letters = DeadLetters(raft_group)
         self._gaps = Gaps(raft_group)
         self._members: dict[int, QueueMember] = {}  # by member id
@@ -93,7 +93,7 @@ class QueueKeeper:
         self._members[member.member_id] = member
         dispatcher = self._dispatchers.get(member.group_id)
         if dispatcher is not None and self._clock is not None:
-            member.introduce(dispatcher, self._clock())
+            member.report_in_flight(dispatcher, self._clock())
             self.wake(member.group_id)
 
     def detach(self, member: QueueMember) -> None:
@@ -118,13 +118,13 @@ class QueueKeeper:
         self._due[group_id] = 0.0
         self._awake.fire()
 
-    async def hand_out_now(self, member: QueueMember) -> None:
+    async def dispatch_now(self, member: QueueMember) -> None:
         """Return once a member has all its ready jobs. Raises Refusal, raft.errors if too early."""
         await self._raft_group.consensus.read_index(_CONFIRM_S)  # a deposed leader sees no new jobs
         found = self.dispatcher(member.group_id)
-        if found is None or found[0].is_asking(found[1]):
+        if found is None or found[0].awaits_reports(found[1]):
             raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
-        is_complete = self._hand_out(*found)
+        is_complete = self._dispatch(*found)
         if not is_complete or member.member_id in self._checking.values():
             raise Refusal(Reason.BUSY, "jobs are still being delivered; retry")
 
@@ -147,7 +147,7 @@ class QueueKeeper:
                     if settle.failed:
                         self.failures[settle.group_id] += len(settle.failed)
 
-    def _on_appended(self, places: Iterable[Place]) -> None:
+    def _on_appended(self, places: Iterable[PartitionKey]) -> None:
         for place in places if self._by_topic else ():
             if dispatchers := self._by_topic.get(place[0]):
                 for group_id, dispatcher in dispatchers.items():
@@ -167,11 +167,11 @@ class QueueKeeper:
             self._expires_s = self._overdue_s = 0.0  # settings changed, or a member left
             self._tell_lost(dispatcher.changed(now_s))
         elif group.kind == entry_pb2.GROUP_QUEUE:
-            dispatcher = Dispatcher(group, self._machine.topics, self._readers, now_s)
+            dispatcher = Dispatcher(group, self._machine.topics, self._subscribers, now_s)
             self._dispatchers[group_id] = dispatcher
             for member in self._members.values():
                 if member.group_id == group_id:
-                    member.introduce(dispatcher, now_s)
+                    member.report_in_flight(dispatcher, now_s)
         if (dispatcher := self._dispatchers.get(group_id)) is not None:
             for topic_id in dispatcher.topic_ids:
                 self._by_topic.setdefault(topic_id, {})[group_id] = dispatcher
@@ -184,7 +184,7 @@ class QueueKeeper:
         """Dispatch jobs until cancelled at the end of the leadership."""
         self._clock = clock
         self._expires_s = self._overdue_s = self._resumes_s = 0.0  # by the new clock
-        lanes = Lanes(self._raft_group, self.settler, self._do)
+        lanes = Lanes(self._raft_group, self.ack_batcher, self._do)
         self._machine.groups.settles = []
         try:
             budget = YieldBudget()
@@ -203,7 +203,7 @@ class QueueKeeper:
             self._by_topic.clear()
             self._raft_group.tails.has_queues = False
             self._due.clear()
-            self.settler.stop()
+            self.ack_batcher.stop()
             for task in self._tasks:
                 task.cancel()
 
@@ -229,8 +229,8 @@ class QueueKeeper:
                     now_s = clock()
                 if settles:
                     self._settle_overdue(dispatcher, now_s)
-                    lanes.move_on(dispatcher)
-                if not self._hand_out(dispatcher, now_s):
+                    lanes.forward_due(dispatcher)
+                if not self._dispatch(dispatcher, now_s):
                     self._due[group_id] = 0.0
                 elif (next_s := dispatcher.next_s(now_s)) < float("inf"):
                     self._due.setdefault(group_id, next_s)
@@ -239,14 +239,14 @@ class QueueKeeper:
 
     def _settle_overdue(self, dispatcher: Dispatcher, now_s: float) -> None:
         for job in list(dispatcher.overdue(now_s)):
-            where = Where(dispatcher.group.group_id, job.place, job.granted_at)
+            where = AckTarget(dispatcher.group.group_id, job.place, job.granted_at)
             held = "its consumer is gone, or had it for too long"
             self._do(self.fail(where, job.records, held))
 
-    def _hand_out(self, dispatcher: Dispatcher, now_s: float) -> bool:
+    def _dispatch(self, dispatcher: Dispatcher, now_s: float) -> bool:
         """Give jobs to members; return False if more are left for the next turn of the event loop."""
         given: dict[int, list[Job]] = {}
-        pause = dispatcher.breaker.wish(dispatcher.group.settings, now_s)
+        pause = dispatcher.breaker.desired_settings(dispatcher.group.settings, now_s)
         if pause is None and dispatcher.is_pause_over(now_s) and now_s >= self._resumes_s:
             self._resumes_s = now_s + PROPOSAL_S
             pause = entry_pb2.GroupSettings()
@@ -255,11 +255,11 @@ class QueueKeeper:
         if pause is not None:
             change = entry_pb2.ConfigureGroup(group_id=dispatcher.group.group_id, settings=pause)
             self._do(self._configure(change))
-        ranges = list(islice(dispatcher.hand_out(now_s), _RANGES_MAX))
+        ranges = list(islice(dispatcher.dispatch(now_s), _RANGES_MAX))
         for job in ranges:
             topic, first = self._machine.topics.with_id(job.place[0]), job.records.first
             assert topic is not None, f"topic {job.place[0]} has jobs"
-            place, member = TopicPlace(topic, job.place[1]), self._members.get(job.member_id)
+            place, member = TopicPartition(topic, job.place[1]), self._members.get(job.member_id)
             if member is not None and self._gaps.are_possible(place, first, first + job.records.count):
                 task = self._do(self._give_without_gaps(dispatcher, member, job, place))
                 self._checking[task] = job.member_id
@@ -274,7 +274,7 @@ class QueueKeeper:
         return len(ranges) < _RANGES_MAX
 
     async def _give_without_gaps(
-        self, dispatcher: Dispatcher, member: QueueMember, job: Job, place: TopicPlace
+        self, dispatcher: Dispatcher, member: QueueMember, job: Job, place: TopicPartition
     ) -> None:
         """Give a member the records of a range, and settle the offsets that have none."""
         offsets = range(job.records.first, job.records.first + job.records.count)
@@ -294,12 +294,14 @@ class QueueKeeper:
             member.give(job._replace(records=replace(job.records, first=r[0][1], count=len(r))) for r in runs)
         if gaps:
             try:
-                await self.settler.settle(Where(member.group_id, job.place, job.granted_at), gaps.runs)
+                await self.ack_batcher.settle(
+                    AckTarget(member.group_id, job.place, job.granted_at), gaps.runs
+                )
             finally:  # if that failed, the next dispatch finds them again
                 partition.give_back(job.member_id, filter(gaps.is_done, offsets))
 
     async def _configure(self, change: entry_pb2.ConfigureGroup) -> None:
-        await run_alone(self._raft_group, entry_pb2.Operation(configure_group=change), PROPOSAL_S)
+        await propose_one(self._raft_group, entry_pb2.Operation(configure_group=change), PROPOSAL_S)
         logger.warning("queue %d: %s", change.group_id, change.settings.pause_reason or "resumed")
 
     def _tell_lost(self, jobs: Iterable[Job]) -> None:
@@ -313,7 +315,13 @@ class QueueKeeper:
     # Outcomes.
 
     async def fail(
-        self, where: Where, records: Range, reason: str, delay_ms: int | None = None, *, final: bool = False
+        self,
+        where: AckTarget,
+        records: Range,
+        reason: str,
+        delay_ms: int | None = None,
+        *,
+        final: bool = False,
     ) -> None:
         """Settle a record that a member has not done. Raises Refusal, raft.errors.
 
@@ -327,23 +335,23 @@ class QueueKeeper:
         is_over = final or attempt >= (settings.max_attempts or MAX_ATTEMPTS)
         if is_over and settings.dead_letters:
             why = entry_pb2.ENDED if final else entry_pb2.DEAD
-            await self._dead_letters.bury(group, where, offset, attempt, reason, why)
+            await self._dead_letters.dead_letter(group, where, offset, attempt, reason, why)
         elif final:
-            await self.settler.give_up(where, [(offset, offset + 1)], entry_pb2.ENDED, reason)
+            await self.ack_batcher.give_up(where, [(offset, offset + 1)], entry_pb2.ENDED, reason)
         else:
             if delay_ms is None:
                 delay_ms = BACK_OFF_MS[min(attempt, len(BACK_OFF_MS)) - 1]
                 delay_ms = int(delay_ms * random.uniform(1 - _SPREAD, 1 + _SPREAD))
             failure = Failure(attempt, min(delay_ms, MAX_DELAY_MS))
-            await self.settler.settle(where, (), [(offset, failure)])
+            await self.ack_batcher.settle(where, (), [(offset, failure)])
 
     async def _expire(self, dispatcher: Dispatcher, now_s: float) -> None:
         """Settle expired records. Waits that began under another leader do not restart."""
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
-            dispatcher.make_up(self._raft_group.stopwatch.since_time_ms, now_s)
+            dispatcher.credit_waits(self._raft_group.stopwatch.since_time_ms, now_s)
         before_ms = now_ms - group.settings.max_age_ms
-        if not group.settings.max_age_ms or before_ms <= 0 or dispatcher.is_asking(now_s):
+        if not group.settings.max_age_ms or before_ms <= 0 or dispatcher.awaits_reports(now_s):
             return
         for place, partition in list(dispatcher.partitions.items()):
             topic = self._machine.topics.with_id(place[0])
@@ -353,12 +361,14 @@ class QueueKeeper:
             if not dispatcher.has_open_records(place) or not dispatcher.is_source(place):
                 continue
             try:
-                end, _ = await self._raft_group.lookups.offset_at_time(TopicPlace(topic, place[1]), before_ms)
+                end, _ = await self._raft_group.lookups.offset_at_time(
+                    TopicPartition(topic, place[1]), before_ms
+                )
             except (StorageError, Refusal):  # retried at the next check
                 continue
             if dispatcher.partitions.get(place) is partition and (runs := partition.withdraw(end)):
-                where = Where(group.group_id, place, partition.granted_at)
-                self._do(self.settler.give_up(where, runs, entry_pb2.EXPIRED, "too old"))
+                where = AckTarget(group.group_id, place, partition.granted_at)
+                self._do(self.ack_batcher.give_up(where, runs, entry_pb2.EXPIRED, "too old"))
 
     # Tasks.
 

@@ -18,7 +18,7 @@ from quorumlog.node.raft_group.signal import Signal
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.consensus import Consensus
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.raft_group.read_fitness")  # operators filter by this name
 
 LIMIT_S_MIN: Final = 1.5  # short election timeouts must not make a busy node stale
 INTERVAL_S: Final = 0.25
@@ -28,7 +28,7 @@ _RECOVERY_SHARE: Final = 0.4
 _RETRY_S: Final = 0.02
 
 
-class ReadFitness:
+class ReadReadiness:
     """Measures this node's staleness. Without start(), as in an embedded log, the node is always current."""
 
     def __init__(self, consensus: Consensus, leader_wait_s: float) -> None:

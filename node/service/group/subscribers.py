@@ -1,4 +1,4 @@
-"""Readers: which members of a group read which topics."""
+"""Subscribers: which members of a group read which topics."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.proto.delays import PREFIX, topic_of
 
 
-class Readers:
+class Subscribers:
     """Resolves subscriptions to topics. Pattern matches are cached until the set of topics changes."""
 
     def __init__(self, topics: Topics) -> None:
@@ -49,18 +49,18 @@ class Readers:
 
         All members of a queue read the topic of its delayed jobs.
         """
-        readers: dict[int, list[int]] = {}
+        subscribers: dict[int, list[int]] = {}
         for member in group.members.values():
             named = (self._topics.named(name) for name in member.topics)
             ids = {topic.topic_id for topic in named if topic is not None}
             matching = set[int]().union(*map(self.matching, member.globs))
             matching.discard(group.settings.dead_letters)  # a pattern must not make them loop
             for topic_id in sorted(ids | matching):
-                readers.setdefault(topic_id, []).append(member.member_id)
+                subscribers.setdefault(topic_id, []).append(member.member_id)
         later = self._topics.named(topic_of(group.group_id))
         if later is not None and group.members:
-            readers[later.topic_id] = list(group.members)
-        return readers
+            subscribers[later.topic_id] = list(group.members)
+        return subscribers
 
     def matching(self, glob: str) -> list[int]:
         """Return the ids of the topics that a pattern matches."""

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorumlog.node.machine.state_cut import StateCut
+from quorumlog.node.machine.snapshot import SnapshotCapture
 from tests.support.commands import (
     MachineOnLog,
     append,
@@ -49,10 +49,10 @@ def test_a_cut_is_of_its_entry_whatever_is_applied_before_its_bytes_are_made(nod
     produce(node, 0, 3)
     expected = node.machine.snapshot()
     node.machine.producers._by_id[1].frozen = None  # forget the copy made for that snapshot
-    cut = node.machine.cut()
+    capture = node.machine.capture()
     go_on(node)
     assert node.machine.snapshot() != expected
-    assert cut.to_bytes() == expected
+    assert capture.to_bytes() == expected
 
 
 @pytest.mark.integration
@@ -66,8 +66,8 @@ def test_threads_that_ask_together_get_the_same_bytes(node: MachineOnLog) -> Non
         with ThreadPoolExecutor(4) as pool:
             for sequence in range(1, 30):
                 produce(node, sequence, 300)
-                cut = node.machine.cut()
-                found = [each.result() for each in [pool.submit(cut.to_bytes) for _ in range(4)]]
+                capture = node.machine.capture()
+                found = [each.result() for each in [pool.submit(capture.to_bytes) for _ in range(4)]]
                 assert set(found) == {node.machine.snapshot()}
     finally:
         sys.setswitchinterval(interval)
@@ -114,4 +114,4 @@ def test_loading_a_state_changes_nothing_until_it_is_adopted(node: MachineOnLog,
     assert node.machine.snapshot() == before
     restore()
     assert node.machine.snapshot() == state
-    assert isinstance(node.machine.cut(), StateCut)
+    assert isinstance(node.machine.capture(), SnapshotCapture)

@@ -10,7 +10,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.settled import Failure, Run, Settled, runs_of
-from quorumlog.node.machine.part import Handler, Part, Parts, Place
+from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
 from quorumlog.node.machine.result import RecordsSettled, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
@@ -32,7 +32,7 @@ class _Finding(NamedTuple):
     end: int  # of the partition
 
 
-class Settles(Part):
+class JobAcks(Part):
     """Applies settle operations, which mark jobs as done or failed.
 
     - A delivery from before a seek settles nothing after it.
@@ -44,7 +44,7 @@ class Settles(Part):
         self._topics = parts[Topics]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"settle": Handler(self._check, self._settle, Place.CHANGE, level=2)}
+        return {"settle": Handler(self._check, self._settle, CommandPosition.CHANGE, level=2)}
 
     def _check(self, settle: entry_pb2.Settle, context: Context) -> _Finding | Refused:
         group, topic = self._groups.find(settle.group_id), self._topics.with_id(settle.topic_id)
@@ -86,17 +86,17 @@ class Settles(Part):
                 return Refused(Reason.ALREADY_DONE, problem, (("offset", str(done[0])),))
         before = len(settled or ())
         added = len(found.runs) + len(settle.failed)
-        if not self._has_room(before, added):  # filling gaps needs no space, so check exactly
+        if not self._has_capacity(before, added):  # filling gaps needs no space, so check exactly
             after = settled.copy() if settled else Settled()
             _follow(after, found.ownership.offset(settle.partition) or 0, settle, found.runs, context.time_ms)
             size = len(after)
-            if size > before and not self._has_room(before, size - before):
+            if size > before and not self._has_capacity(before, size - before):
                 problem = f"too many out-of-order acknowledgements and failed jobs: {size}"
                 problem += f" (at most {MAX_SETTLED} per partition, and {MAX_ALL_SETTLED} in all queues)"
                 return table_full("queue_acks", f"{where}: {problem}")
         return None
 
-    def _has_room(self, before: int, added: int) -> bool:
+    def _has_capacity(self, before: int, added: int) -> bool:
         size = before + added
         is_fair = size <= FAIR_SETTLED or self._groups.usage.settled + added <= MAX_ALL_SETTLED
         return is_fair and size <= MAX_SETTLED
@@ -129,7 +129,7 @@ class Settles(Part):
         kind = _EVENTS.get(settle.given_up, "ended")
         place = {"topic_id": settle.topic_id, "partition": settle.partition, "partitions": 1}
         reason = f"offset {settle.first}: {settle.reason}"
-        found.group.tell(context, kind, **place, reason=reason)
+        found.group.add_event(context, kind, **place, reason=reason)
 
 
 def _follow(
