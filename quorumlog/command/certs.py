@@ -12,7 +12,7 @@ from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.numbers import real
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, Group, OneOf, command
-from quorumlog.command.terminal.output import note, print_structured
+from quorumlog.command.terminal.output import print_info, print_structured
 
 if TYPE_CHECKING:
     from quorumlog.local.authority import Authority, CertificateFiles
@@ -68,7 +68,7 @@ def init(options: Options) -> int:
     made = make_authority(directory, options.cluster, days=options.days)
     _say(options, made)
     if options.output in ("text", "wide"):
-        note(
+        print_info(
             f"keep {made.key} secret, and never copy it to a node: it can sign certificates\n"
             f"next: quorumlog certs node n1 HOST... --directory {options.directory}"
         )
@@ -101,7 +101,7 @@ def node(options: Options) -> int:
     made = authority.make_node(options.node_id, options.hosts, days=options.days)
     _say(options, made)
     if options.output in ("text", "wide"):
-        note(f"\nadd to the configuration of node {options.node_id} of cluster {authority.cluster}:\n")
+        print_info(f"\nadd to the configuration of node {options.node_id} of cluster {authority.cluster}:\n")
         print(
             "[tls]\n"
             f'certificate = "{made.certificate.absolute()}"\n'
@@ -136,13 +136,13 @@ def client(options: Options) -> int:
     made = authority.make_client(options.name, options.roles, days=options.days)
     _say(options, made)
     if options.output in ("text", "wide"):
-        note("\nto use it with the CLI:\n")
+        print_info("\nto use it with the CLI:\n")
         print(
             f"export QUORUMLOG_CA={authority.certificate_file.absolute()}\n"
             f"export QUORUMLOG_CERT={made.certificate.absolute()}\n"
             f"export QUORUMLOG_CERT_KEY={made.key.absolute()}"
         )
-        note("\nif the nodes use a grants file, add this to it:\n")
+        print_info("\nif the nodes use a grants file, add this to it:\n")
         roles = ", ".join(f'"{role}"' for role in options.roles or _ROLES)
         print(f'[[grant]]\nclients = ["{options.name}"]\nroles = [{roles}]')
     return 0
@@ -157,7 +157,7 @@ def _authority(options: Options) -> Authority:
 def _say(options: Options, made: CertificateFiles) -> None:
     value = {"certificate": str(made.certificate), "key": str(made.key), "expires": made.expires.isoformat()}
     if not print_structured(value, options.output):
-        note(f"{made.certificate}, {made.key}: valid until {made.expires:%Y-%m-%d %H:%M} UTC")
+        print_info(f"{made.certificate}, {made.key}: valid until {made.expires:%Y-%m-%d %H:%M} UTC")
 
 
 certs = Group(

@@ -12,7 +12,13 @@ from quorumlog.command.shell.completions import complete_profiles
 from quorumlog.command.shell.connection import CONNECTION_OPTIONS, client_of, variable
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import OneOf, command
-from quorumlog.command.terminal.output import complain, counted, note, print_structured, say
+from quorumlog.command.terminal.output import (
+    pluralize,
+    print_info,
+    print_result,
+    print_stderr,
+    print_structured,
+)
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
@@ -84,12 +90,12 @@ async def copy(options: Options) -> int:
         _source_client(options.source) as source,
         client_of(options, request_timeout_ms=_REQUEST_TIMEOUT_MS) as target,
     ):
-        copier = Copier(source, target, plan, lambda problem: complain(f"warning: {problem}"))
+        copier = Copier(source, target, plan, lambda problem: print_stderr(f"warning: {problem}"))
         progress = None if options.no_progress else asyncio.create_task(_show_progress(copier))
         try:
             await copier.run()
         except asyncio.CancelledError:
-            note(f"stopped after {counted(copier.copied, 'record')}; run the same command to resume")
+            print_info(f"stopped after {pluralize(copier.copied, 'record')}; run the same command to resume")
             raise
         finally:
             if progress is not None:
@@ -116,7 +122,7 @@ async def _show_progress(copier: Copier) -> None:
         before = copier.copied
         await asyncio.sleep(_PROGRESS_S)
         if more := copier.copied - before:
-            note(f"{counted(copier.copied, 'record')} copied, {more / _PROGRESS_S:,.0f} records/s")
+            print_info(f"{pluralize(copier.copied, 'record')} copied, {more / _PROGRESS_S:,.0f} records/s")
 
 
 def _print_result(copier: Copier, name: str, output: str) -> None:
@@ -127,9 +133,9 @@ def _print_result(copier: Copier, name: str, output: str) -> None:
     result = {"topic": name, "records": copier.copied, "partitions": partitions, "groups": copier.groups}
     if print_structured(result, output):
         return
-    say(f"copied {counted(copier.copied, 'record')} to {name}")
+    print_result(f"copied {pluralize(copier.copied, 'record')} to {name}")
     for group, offsets in copier.groups.items():
         places = ", ".join(f"{name}/{number} at {offset}" for number, offset in sorted(offsets.items()))
-        say(f"group {group} resumes in {places}")
+        print_result(f"group {group} resumes in {places}")
     if shifted := sum(source != target for source, target in copier.positions.values()):
-        note(f"note: the source has gaps, so offsets are lower in {counted(shifted, 'partition')}")
+        print_info(f"note: the source has gaps, so offsets are lower in {pluralize(shifted, 'partition')}")

@@ -17,7 +17,7 @@ from quorumlog.command.shell.common_options import CONNECTION
 from quorumlog.command.shell.connection import client_of, tls_of
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.output import as_json, complain, note, say, sized
+from quorumlog.command.terminal.output import as_json, format_size, print_info, print_result, print_stderr
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe import NodeStatus
@@ -45,9 +45,9 @@ async def bundle(options: Options) -> int:
             missing = await _Bundle(client, options, archive).collect()
     await asyncio.to_thread(_write, path, content.getvalue())
     for each in missing:
-        complain(f"warning: not collected: {each}")
-    say(f"{path}: {sized(len(content.getvalue()))}")
-    note("review the bundle before you share it: it contains topic, group and client names")
+        print_stderr(f"warning: not collected: {each}")
+    print_result(f"{path}: {format_size(len(content.getvalue()))}")
+    print_info("review the bundle before you share it: it contains topic, group and client names")
     return 0
 
 

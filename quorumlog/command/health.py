@@ -11,7 +11,7 @@ from quorumlog.command.shell.connection import servers_of, tls_of
 from quorumlog.command.shell.numbers import timeout
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
-from quorumlog.command.terminal.output import complain, note, print_structured, say
+from quorumlog.command.terminal.output import print_info, print_result, print_stderr, print_structured
 
 if TYPE_CHECKING:
     import grpc
@@ -61,7 +61,7 @@ def health(options: Options) -> int:
         if cause:
             _print_cause(address, cause)
         else:
-            say(f"{address}: {status.lower().replace('_', ' ')}")
+            print_result(f"{address}: {status.lower().replace('_', ' ')}")
     return 0 if status == "SERVING" else 1
 
 
@@ -134,6 +134,6 @@ def _metadata(tls: Tls | None) -> tuple[tuple[str, str], ...]:
 def _print_cause(address: str, cause: str) -> None:
     from quorumlog.command.terminal.advice import advice_on
 
-    complain(f"{address}: {cause}")
+    print_stderr(f"{address}: {cause}")
     if advice := advice_on(cause):
-        note(f"hint: {advice}")
+        print_info(f"hint: {advice}")

@@ -13,7 +13,13 @@ from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.output import counted, note, print_structured, print_table, say
+from quorumlog.command.terminal.output import (
+    pluralize,
+    print_info,
+    print_result,
+    print_structured,
+    print_table,
+)
 from quorumlog.proto.checksum import key_id_of
 from quorumlog.proto.protocol import KEY_BYTES, NO_KEY
 
@@ -33,8 +39,8 @@ def new(options: Options) -> int:
     key_id = f"{key_id_of(secret):08x}"
     _append_line(options.file, f"{b64encode(secret).decode()}  # {key_id}")
     if not print_structured({"key_id": key_id}, options.output):
-        say(key_id)
-        note(f"copy {options.file} to every node, and to a safe place: a lost key means lost records")
+        print_result(key_id)
+        print_info(f"copy {options.file} to every node, and to a safe place: a lost key means lost records")
     return 0
 
 
@@ -77,11 +83,11 @@ async def list_keys(options: Options) -> int:
         ]
         print_table(["KEY", "USED FOR", "NODES"], rows)
     if not current:
-        say("new records are not encrypted")
+        print_result("new records are not encrypted")
     if left:
-        say(f"rewriting: {counted(left, 'topic')} left")
+        print_result(f"rewriting: {pluralize(left, 'topic')} left")
     if absent:
-        note(f"unreachable: {', '.join(absent)}")
+        print_info(f"unreachable: {', '.join(absent)}")
     return 0
 
 
@@ -121,9 +127,9 @@ async def use(options: Options) -> int:
             await _await_rewrite(client)
     if not print_structured({"key_id": options.key_id, "rewrite": options.rewrite}, options.output):
         how = "not encrypted" if options.key_id == NO_KEY else f"encrypted with key {options.key_id}"
-        say(f"new records are {how}")
+        print_result(f"new records are {how}")
         if options.rewrite:
-            say(
+            print_result(
                 "stored records are being rewritten in the background"
                 if options.no_wait
                 else "all stored records have been rewritten"
@@ -142,9 +148,9 @@ async def _await_rewrite(client: AsyncClient) -> None:
         absent = ", ".join(node.node_id for node in nodes if not node.reachable)
         if not left and not absent:
             return
-        progress = f"rewriting: {counted(left, 'topic')} left" if left else f"waiting for {absent}"
+        progress = f"rewriting: {pluralize(left, 'topic')} left" if left else f"waiting for {absent}"
         if progress != shown:
-            note(shown := progress)
+            print_info(shown := progress)
         await asyncio.sleep(_POLL_S)
 
 

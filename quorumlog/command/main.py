@@ -23,11 +23,11 @@ from quorumlog.command.shell.parser import CommandTable, Entry, command
 from quorumlog.command.shell.usage_errors import explain
 from quorumlog.command.terminal.blocking_output import use_blocking_output
 from quorumlog.command.terminal.output import (
-    complain,
     describe_os_error,
     print_error,
+    print_result,
+    print_stderr,
     print_structured,
-    say,
 )
 from quorumlog.proto.child import python_child
 
@@ -161,11 +161,11 @@ def _command(given: list[str]) -> int:
     except click.exceptions.Exit as ended:  # help was printed
         return ended.exit_code
     except click.exceptions.NoArgsIsHelpError as bare:  # its message is the help
-        complain(bare.message)
+        print_stderr(bare.message)
         return USAGE
     except click.UsageError as error:
         where = error.ctx.command_path if error.ctx is not None else "quorumlog"
-        complain(f"error: {explain(error)}\nhint: see {where} --help")
+        print_stderr(f"error: {explain(error)}\nhint: see {where} --help")
         return USAGE
     return code
 
@@ -200,7 +200,7 @@ def version(options: Options) -> int:
 
     ours, python = metadata.version("quorumlog"), platform.python_version()
     if not print_structured({"quorumlog": ours, "python": python}, options.output):
-        say(f"quorumlog {ours} (Python {python})")
+        print_result(f"quorumlog {ours} (Python {python})")
     return OK
 
 
@@ -210,14 +210,14 @@ def _failed(error: Exception) -> int:
     from quorumlog.proto.extras import missing_extra
 
     if isinstance(error, ImportError) and (missing := missing_extra(error)) is not None:
-        complain(f"error: {missing}")
+        print_stderr(f"error: {missing}")
         return FAILED
     if isinstance(error, OSError) and not isinstance(error, TimeoutError):
-        complain(f"error: {describe_os_error(error)}")
+        print_stderr(f"error: {describe_os_error(error)}")
         _discard_broken_stdout()
         return FAILED
     if isinstance(error, UnicodeEncodeError) and _SURROGATES.search(error.object):
-        complain(f"error: expected arguments in UTF-8, got {error.object[:80]!a}")
+        print_stderr(f"error: expected arguments in UTF-8, got {error.object[:80]!a}")
         return USAGE
     if not isinstance(error, QuorumlogError):
         raise error

@@ -9,7 +9,7 @@ from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.output import note, print_structured, print_table, say
+from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
 
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog producer ls")
@@ -20,7 +20,7 @@ async def list_producers(options: Options) -> int:
     if print_structured(producers, options.output):
         return 0
     if not producers:
-        note("no named producers; an outbox creates one")
+        print_info("no named producers; an outbox creates one")
         return 0
     titles = ["NAME", "MARK", "LAST TRANSACTION", "CLIENT", "ID", "EPOCH"]
     rows = [
@@ -58,7 +58,7 @@ async def _forget(options: Options) -> int:
         for name in options.names:
             await client.forget_producer(name)
             if not print_structured({"forgotten": name}, options.output):
-                say(f"{name}: deleted")
+                print_result(f"{name}: deleted")
     return 0
 
 

@@ -19,7 +19,7 @@ from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
 from quorumlog.command.shell.profile_file import load_profiles, profile_path, save_profiles
-from quorumlog.command.terminal.output import note, print_structured, print_table
+from quorumlog.command.terminal.output import print_info, print_structured, print_table
 from quorumlog.proto.protocol import DEFAULT_SERVERS
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ def create(options: Options) -> int:
             return code
     save_profiles(changed)
     used = "in use" if changed.in_use == options.name else f"to use it: quorumlog profile use {options.name}"
-    note(f"{options.name}: saved in {profile_path()}; {used}")
+    print_info(f"{options.name}: saved in {profile_path()}; {used}")
     return 0
 
 
@@ -98,7 +98,7 @@ def use(options: Options) -> int:
         raise UnknownOption("expected the name of a profile, or --none")
     profiles = load_profiles().using(options.name or "")
     save_profiles(profiles)
-    note(f"{profiles.in_use}: in use" if profiles.in_use else "no profile is in use")
+    print_info(f"{profiles.in_use}: in use" if profiles.in_use else "no profile is in use")
     return 0
 
 
@@ -110,7 +110,7 @@ def list_profiles(options: Options) -> int:
     if print_structured(listed, options.output):
         return 0
     if not listed:
-        note("no profiles yet; create one: quorumlog profile create NAME -s HOST:PORT,...")
+        print_info("no profiles yet; create one: quorumlog profile create NAME -s HOST:PORT,...")
         return 0
     titles = ["", "NAME", "SERVERS", "TLS"]
     rows: list[list[object]] = [
@@ -182,7 +182,7 @@ def delete(options: Options) -> int:
     if code is not None:
         return code
     save_profiles(profiles)
-    note(f"{options.name}: deleted")
+    print_info(f"{options.name}: deleted")
     return 0
 
 

@@ -11,7 +11,7 @@ from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import size
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.output import note, print_structured, print_table, say
+from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
 
 _UNITS = {"": 1, "k": 1_000, "m": 1_000_000, "g": 1_000_000_000}
 
@@ -24,7 +24,7 @@ async def list_quotas(options: Options) -> int:
     if print_structured(quotas, options.output):
         return 0
     if not quotas:
-        note("no quotas: clients are not throttled")
+        print_info("no quotas: clients are not throttled")
         return 0
     rows = [[each.clients, *_limits(each)] for each in quotas]
     print_table(["CLIENTS", "PRODUCE/S", "CONSUME/S", "REQUESTS/S", "GROUPS", "MEMBERS"], rows)
@@ -76,7 +76,7 @@ async def set_quota(options: Options) -> int:
     names = "produce", "consume", "requests", "groups", "members"
     limits = dict(zip(names, _limits(found), strict=True)) if found is not None else {}
     said = ", ".join(f"{name} {limit}" for name, limit in limits.items() if limit)
-    say(f"{options.clients}: {said or 'no quota'}")
+    print_result(f"{options.clients}: {said or 'no quota'}")
     return 0
 
 
@@ -86,7 +86,7 @@ async def remove(options: Options) -> int:
     """Remove a quota."""
     async with client_of(options) as client:
         await client.set_quota(options.clients)
-    say(f"{options.clients}: no quota")
+    print_result(f"{options.clients}: no quota")
     return 0
 
 

@@ -15,7 +15,7 @@ from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.numbers import whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
-from quorumlog.command.terminal.output import complain, note, print_structured, say
+from quorumlog.command.terminal.output import print_info, print_result, print_stderr, print_structured
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
@@ -56,12 +56,12 @@ async def _redact(options: Options) -> int:
     if not print_structured({**where, "not_heard": late}, options.output):
         if not late:
             place = f"{options.topic}/{options.partition}"
-            say(f"{place}: redacted the record at offset {options.offset} on all nodes")
-        note("copies may remain in backups, dead-letter topics and downstream systems")
+            print_result(f"{place}: redacted the record at offset {options.offset} on all nodes")
+        print_info("copies may remain in backups, dead-letter topics and downstream systems")
     if archived is not None and archived.may_be_undone:
-        note(f"{options.topic}: its recent compactions can no longer be undone")
+        print_info(f"{options.topic}: its recent compactions can no longer be undone")
     if late:
-        complain(f"not yet applied on {', '.join(late)}, which may still serve the record")
+        print_stderr(f"not yet applied on {', '.join(late)}, which may still serve the record")
     return 1 if late else 0
 
 

@@ -14,7 +14,14 @@ from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import real
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, command
-from quorumlog.command.terminal.output import complain, counted, print_structured, print_table, say, sized
+from quorumlog.command.terminal.output import (
+    format_size,
+    pluralize,
+    print_result,
+    print_stderr,
+    print_structured,
+    print_table,
+)
 from quorumlog.proto.child import python_child
 
 if TYPE_CHECKING:
@@ -83,7 +90,7 @@ def _check_directory(options: Options) -> int:
         check=False,
     )
     if is_text or not done.stdout:
-        say(done.stdout, end="")
+        print_result(done.stdout, end="")
     else:
         print_structured(json.loads(done.stdout), options.output)
     return done.returncode
@@ -110,23 +117,23 @@ async def _compare(options: Options) -> int:
 def _show(found: Comparison) -> None:
     titles = ("SEGMENT", "LAST", "SIZE", *found.nodes)
     rows = [
-        (each.base, each.last_index, sized(each.bytes), *(each.nodes[node] for node in found.nodes))
+        (each.base, each.last_index, format_size(each.bytes), *(each.nodes[node] for node in found.nodes))
         for each in found.segments
     ]
     print_table(titles, rows)
     for name, damage in found.damage.items():
         for base, error in damage.items():
-            complain(f"{name}: segment {base}: {error}")
+            print_stderr(f"{name}: segment {base}: {error}")
     for name, files in found.archive_damage.items():
         for file, error in files.items():
-            complain(f"{name}: archive file {file}: {error}")
+            print_stderr(f"{name}: archive file {file}: {error}")
     for name, error in found.no_answer.items():
-        complain(f"{name}: unreachable ({error})")
+        print_stderr(f"{name}: unreachable ({error})")
     for name, index in found.incomplete.items():
-        complain(
+        print_stderr(
             f"{name}: entries from {index + 1:,} were not compared: the node lags or runs an old release"
         )
-    say(f"\n{_verdict(found)}")
+    print_result(f"\n{_verdict(found)}")
 
 
 def _verdict(found: Comparison) -> str:
@@ -136,9 +143,9 @@ def _verdict(found: Comparison) -> str:
     if not found.segments:
         return "nothing was compared" if found.incomplete else "nothing to compare: the log is empty"
     first, last = found.segments[0].base, found.last_index
-    what = f"entries {first:,} to {last:,} in {counted(len(found.segments), 'segment')}"
+    what = f"entries {first:,} to {last:,} in {pluralize(len(found.segments), 'segment')}"
     if archived := max(found.archive_files.values(), default=0):
-        what += f", and {counted(archived, 'archive file')},"
+        what += f", and {pluralize(archived, 'archive file')},"
     how = "all equal" if found.is_good else "NOT all equal"
     if found.is_good and found.incomplete:
         how = f"no difference found, but INCOMPLETE for {', '.join(found.incomplete)}"
@@ -147,8 +154,8 @@ def _verdict(found: Comparison) -> str:
     elif single := sum(
         list(each.nodes.values()).count("-") == len(found.nodes) - 1 > 0 for each in found.segments
     ):
-        how += f"; not compared: {counted(single, 'segment')} that only one node retains"
+        how += f"; not compared: {pluralize(single, 'segment')} that only one node retains"
     if old := [name for name in found.nodes if name not in found.archive_files]:
         how += f"; archive files NOT checked on {', '.join(old)} (needs release 0.3.0)"
     away = f"; not compared: {', '.join(found.no_answer)}" if found.no_answer else ""
-    return f"{what} on {counted(len(found.nodes), 'node')}: {how}{away}"
+    return f"{what} on {pluralize(len(found.nodes), 'node')}: {how}{away}"

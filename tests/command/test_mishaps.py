@@ -214,15 +214,15 @@ def show(form: str, said: str) -> None:
     """Print a text from a node in every way that the command has."""
     from rich.console import Console
 
-    from quorumlog.command.terminal.output import complain, say
+    from quorumlog.command.terminal.output import print_result, print_stderr
     from quorumlog.command.terminal.visible_screen import VisibleScreen
 
     if form == "json":
         print_json({"alarm": said})
         return
     print_table(("NODE", "ALARM"), [("n1", said)])
-    say(said)
-    complain(said)
+    print_result(said)
+    print_stderr(said)
     if sys.stdout.isatty():
         Console(markup=False).print(VisibleScreen(said))
 

@@ -11,7 +11,13 @@ import pytest
 import yaml
 
 from quorumlog.command.shell import connection
-from quorumlog.command.terminal.output import be_quiet, complain, note, print_structured, print_table
+from quorumlog.command.terminal.output import (
+    print_info,
+    print_stderr,
+    print_structured,
+    print_table,
+    set_quiet,
+)
 
 
 class Terminal(io.StringIO):
@@ -33,7 +39,7 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> Terminal:
 @pytest.fixture(autouse=True)
 def _loud_again() -> Iterator[None]:
     yield
-    be_quiet(False)
+    set_quiet(False)
 
 
 ROWS = [("long" * 10, 5, None), ("日本", 1234, "last")]
@@ -76,9 +82,9 @@ def test_several_results_are_a_stream_of_documents(capsys: pytest.CaptureFixture
 
 
 def test_quiet_omits_hints_but_not_errors(capsys: pytest.CaptureFixture[str]) -> None:
-    be_quiet(True)
-    note("a hint")
-    complain("an error")
+    set_quiet(True)
+    print_info("a hint")
+    print_stderr("an error")
     assert capsys.readouterr().err == "an error\n"
 
 

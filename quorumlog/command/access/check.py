@@ -8,7 +8,7 @@ from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, OneOf, command
-from quorumlog.command.terminal.output import print_structured, say
+from quorumlog.command.terminal.output import print_result, print_structured
 
 _ROLES = ("produce", "consume", "admin", "redact")
 
@@ -34,7 +34,7 @@ async def check(options: Options) -> int:
     async with client_of(options) as client:
         found = await client.check_access(options.role, client=options.client, **objects)
     if not print_structured(found, options.output):
-        say(f"{'yes' if found.allowed else 'no'}: {found.reason}")
+        print_result(f"{'yes' if found.allowed else 'no'}: {found.reason}")
     return 0 if found.allowed else 1
 
 
@@ -49,9 +49,9 @@ async def whoami(options: Options) -> int:
     if print_structured(found, options.output):
         return 0
     if not found.client:
-        say("anonymous: TLS is off, so clients are not authenticated and have full access")
+        print_result("anonymous: TLS is off, so clients are not authenticated and have full access")
     else:
-        say(f"{found.client}: {', '.join(found.roles) or 'no roles'}" + _because(found.reason))
+        print_result(f"{found.client}: {', '.join(found.roles) or 'no roles'}" + _because(found.reason))
     return 0
 
 

@@ -10,7 +10,7 @@ from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.numbers import whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.output import note, print_structured, print_table, say
+from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
 
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog grant ls")
@@ -21,7 +21,9 @@ async def list_grants(options: Options) -> int:
     if print_structured(grants, options.output):
         return 0
     if not grants:
-        note("no grants: access is determined by the nodes' grant files, or by the roles in certificates")
+        print_info(
+            "no grants: access is determined by the nodes' grant files, or by the roles in certificates"
+        )
         return 0
     rows = [[each.grant_id, each.clients, *columns(each.rights)] for each in grants]
     print_table(["ID", "CLIENTS", "ROLES", "TOPICS", "GROUPS", "PRODUCERS"], rows)
@@ -55,7 +57,7 @@ async def add(options: Options) -> int:
     async with client_of(options) as client:
         grant_id = await client.grant(options.clients, **rights_of(options))
     if not print_structured({"grant_id": grant_id, "clients": options.clients}, options.output):
-        say(f"created grant {grant_id} (clients={options.clients}, roles={options.roles})")
+        print_result(f"created grant {grant_id} (clients={options.clients}, roles={options.roles})")
     return 0
 
 
@@ -66,7 +68,7 @@ async def remove(options: Options) -> int:
     """Revoke a grant."""
     async with client_of(options) as client:
         await client.revoke(options.grant_id, last=options.last)
-    say(f"revoked grant {options.grant_id}")
+    print_result(f"revoked grant {options.grant_id}")
     return 0
 
 

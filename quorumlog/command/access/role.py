@@ -9,7 +9,7 @@ from quorumlog.command.shell.common_options import CONNECTION, CONSISTENCY, OUTP
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.output import note, print_structured, print_table, say
+from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
 
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog role ls")
@@ -20,7 +20,7 @@ async def list_roles(options: Options) -> int:
     if print_structured(roles, options.output):
         return 0
     if not roles:
-        note("no custom roles; the built-in roles are produce, consume, admin and redact")
+        print_info("no custom roles; the built-in roles are produce, consume, admin and redact")
         return 0
     rows = [[name, *columns(rights)] for name, rights in roles.items()]
     print_table(["NAME", "ROLES", "TOPICS", "GROUPS", "PRODUCERS"], rows)
@@ -45,7 +45,7 @@ async def create(options: Options) -> int:
     """Create or replace a role, a named set of permissions."""
     async with client_of(options) as client:
         await client.set_role(options.name, **rights_of(options))
-    say(f"saved role {options.name} (roles={options.roles})")
+    print_result(f"saved role {options.name} (roles={options.roles})")
     return 0
 
 
@@ -55,7 +55,7 @@ async def delete(options: Options) -> int:
     """Delete a role that no grant uses."""
     async with client_of(options) as client:
         await client.delete_role(options.name)
-    say(f"deleted role {options.name}")
+    print_result(f"deleted role {options.name}")
     return 0
 
 

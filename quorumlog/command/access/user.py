@@ -12,7 +12,7 @@ from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.output import note, print_structured, print_table, say
+from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
 from quorumlog.command.terminal.times import local, readable
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ async def list_users(options: Options) -> int:
     if print_structured(users, options.output):
         return 0
     if not users:
-        note("no users yet; create one: quorumlog user create NAME")
+        print_info("no users yet; create one: quorumlog user create NAME")
         return 0
     rows = [
         [
@@ -61,7 +61,7 @@ def create(options: Options) -> int:
     if options.expires_after is not None and not options.token:
         raise click.UsageError("--expires-after needs --token")
     code = run(_set, options, None if options.token else _new_password(options), exists=False)
-    note(f"user {options.name}: created; to grant it roles: quorumlog grant add {options.name} ROLES")
+    print_info(f"user {options.name}: created; to grant it roles: quorumlog grant add {options.name} ROLES")
     return code
 
 
@@ -70,7 +70,7 @@ def create(options: Options) -> int:
 def passwd(options: Options) -> int:
     """Replace a user's password or token with a new password, which is prompted for or read from stdin."""
     code = run(_set, options, _new_password(options), exists=True)
-    note(f"user {options.name}: password changed")
+    print_info(f"user {options.name}: password changed")
     return code
 
 
@@ -85,7 +85,7 @@ def passwd(options: Options) -> int:
 def token(options: Options) -> int:
     """Replace a user's password or token with a random token, and print it. It cannot be shown again."""
     code = run(_set, options, None, exists=True)
-    note(f"user {options.name}: the old password or token no longer works")
+    print_info(f"user {options.name}: the old password or token no longer works")
     return code
 
 
@@ -107,7 +107,7 @@ def delete(options: Options) -> int:
 async def _delete(options: Options) -> int:
     async with client_of(options) as client:
         await client.delete_user(options.name)
-    note(f"user {options.name}: deleted")
+    print_info(f"user {options.name}: deleted")
     return 0
 
 
@@ -125,7 +125,7 @@ async def _set(options: Options, password: str | None, *, exists: bool) -> int:
     async with client_of(options) as client:
         await _expect(client, options.name, exists=exists)
         if password is None:
-            say(await client.issue_token(options.name, expires_after=options.expires_after))
+            print_result(await client.issue_token(options.name, expires_after=options.expires_after))
         else:
             await client.set_password(options.name, password)
     return 0

@@ -17,13 +17,13 @@ from quorumlog.command.shell.numbers import MAX_INT32, real, seconds, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
 from quorumlog.command.terminal.output import (
-    complain,
-    counted,
-    note,
+    format_size,
+    pluralize,
+    print_info,
+    print_result,
+    print_stderr,
     print_structured,
     print_table,
-    say,
-    sized,
 )
 from quorumlog.proto.text import BadText, read_path, text_of
 
@@ -45,7 +45,7 @@ def _done(options: Options, **job: Any) -> Any | None:
     try:
         return run_job(target=options.target, **job)
     except BackupFailed as error:
-        complain(f"error: {error}")
+        print_stderr(f"error: {error}")
         return None
 
 
@@ -89,7 +89,7 @@ def create(options: Options) -> int:
     if made is None:
         return 1
     if not print_structured(made, options.output):
-        say(f"backup {made['id']}: {_summary(made)}")
+        print_result(f"backup {made['id']}: {_summary(made)}")
     return 0
 
 
@@ -109,10 +109,10 @@ def list_backups(options: Options) -> int:
     if print_structured(found, options.output):
         return 0
     if not found:
-        note("no backups yet; create one: quorumlog backup create TARGET")
+        print_info("no backups yet; create one: quorumlog backup create TARGET")
         return 0
     rows = [
-        [each["id"], each["cluster"], _time(each), len(each["topics"]), sized(each["bytes"])]
+        [each["id"], each["cluster"], _time(each), len(each["topics"]), format_size(each["bytes"])]
         for each in found
     ]
     print_table(["BACKUP", "CLUSTER", "AS OF", "TOPICS", "SIZE"], rows)
@@ -128,7 +128,7 @@ def verify(options: Options) -> int:
     if found is None:
         return 1
     if not print_structured(found, options.output):
-        say(f"backup {found['id']} verified: {_summary(found)}")
+        print_result(f"backup {found['id']} verified: {_summary(found)}")
     return 0
 
 
@@ -166,9 +166,9 @@ def prune(options: Options) -> int:
     if not print_structured(found, options.output):
         verb = "would delete" if options.dry_run else "deleted"
         for backup_id in found["removed"]:
-            say(f"{verb} backup {backup_id}")
-        files, kept = counted(len(found["files"]), "unused file"), counted(len(found["kept"]), "backup")
-        say(f"{verb} {files}; {kept} kept")
+            print_result(f"{verb} backup {backup_id}")
+        files, kept = pluralize(len(found["files"]), "unused file"), pluralize(len(found["kept"]), "backup")
+        print_result(f"{verb} {files}; {kept} kept")
     return 0
 
 
@@ -243,9 +243,9 @@ def _restore_directory(options: Options) -> int:
     if found is None:
         return 1
     if not print_structured(found, options.output):
-        say(f"{options.directory}: {_summary(found)}, as of {_time(found)}")
+        print_result(f"{options.directory}: {_summary(found)}, as of {_time(found)}")
         identity = f"--node-id {options.node_id} --cluster {found['restored_as']}"
-        note(f"start it: quorumlog serve --data {options.directory} {identity} ...")
+        print_info(f"start it: quorumlog serve --data {options.directory} {identity} ...")
     return 0
 
 
@@ -260,7 +260,7 @@ def _restore_topic(options: Options) -> int:
     if found is None:
         return 1
     if not print_structured(found, options.output):
-        say(f"{found['topic']}: {counted(found['records'], 'record')} from backup {found['id']}")
+        print_result(f"{found['topic']}: {pluralize(found['records'], 'record')} from backup {found['id']}")
     return 0
 
 
@@ -280,8 +280,8 @@ def keys_of(options: Options) -> str:
 
 
 def _summary(found: Mapping[str, Any]) -> str:
-    topics = counted(len(found["topics"]), "topic")
-    return f"{topics}, {sized(found['bytes'])}"
+    topics = pluralize(len(found["topics"]), "topic")
+    return f"{topics}, {format_size(found['bytes'])}"
 
 
 def _time(found: Mapping[str, Any]) -> str:

@@ -7,7 +7,7 @@ import subprocess
 import time
 from typing import Any
 
-from quorumlog.command.terminal.output import complain, sized
+from quorumlog.command.terminal.output import format_size, print_stderr
 from quorumlog.proto.child import python_child
 
 LINE_EVERY_S = 5.0
@@ -43,10 +43,12 @@ def run_job(**job: Any) -> Any:
             if "result" in said:
                 return said["result"]
             if "warning" in said:
-                complain(f"warning: {said['warning']}")
+                print_stderr(f"warning: {said['warning']}")
             elif time.monotonic() - shown_s >= LINE_EVERY_S:
                 shown_s = time.monotonic()
-                complain(f"{sized(said['done'])} so far" + (f", {said['topic']}" if said["topic"] else ""))
+                print_stderr(
+                    f"{format_size(said['done'])} so far" + (f", {said['topic']}" if said["topic"] else "")
+                )
         raise BackupFailed("the backup process exited without a result")
     finally:
         process.terminate()  # it removes its temporary files

@@ -16,13 +16,13 @@ from quorumlog.command.shell.numbers import MAX_INT32, seconds, size, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, Command, Group, OneOf, Parameters, command
 from quorumlog.command.terminal.output import (
-    complain,
-    counted,
-    note,
+    pluralize,
     print_error,
+    print_info,
+    print_result,
+    print_stderr,
     print_structured,
     print_table,
-    say,
 )
 
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ def _command(mode: str) -> Command:
 
 def _start(options: Options) -> int:
     if options.mode == "both" and options.size < 16:
-        complain("error: --size: expected 16 or more: each value contains the time it was sent")
+        print_stderr("error: --size: expected 16 or more: each value contains the time it was sent")
         return 2
     if options.topic and options.mode == "consume":
         warn_ignored("when reading an existing topic", "size", "compression")
@@ -196,7 +196,9 @@ async def _bench(options: Options) -> int:
     def interrupt() -> None:
         interrupted.set()
         if sys.stderr.isatty():
-            note("\nwaiting a few seconds for the batches in flight; press Ctrl-C again to stop at once")
+            print_info(
+                "\nwaiting a few seconds for the batches in flight; press Ctrl-C again to stop at once"
+            )
         stop.event.set()
         asyncio.get_running_loop().remove_signal_handler(signal.SIGINT)  # the next Ctrl-C stops at once
 
@@ -223,7 +225,9 @@ async def _delete(client: AsyncClient, topic: str) -> None:
     try:
         await client.delete_topic(topic)
     except QuorumlogError as error:
-        note(f"hint: {topic} was not deleted: {error.message}; to delete it: quorumlog topic delete {topic}")
+        print_info(
+            f"hint: {topic} was not deleted: {error.message}; to delete it: quorumlog topic delete {topic}"
+        )
 
 
 async def _measure(
@@ -323,16 +327,16 @@ def _print(topic: str, load: Load, sides: dict[str, Results], options: Options, 
     ):
         return
     paced = f"{load.rate:,g} records/s" if load.rate is not None else "no rate limit"
-    say(f"{topic}: {_how_much(load, options)}, {paced}{'; interrupted' if interrupted else ''}\n")
+    print_result(f"{topic}: {_how_much(load, options)}, {paced}{'; interrupted' if interrupted else ''}\n")
     print_table(_TITLES, [_row(name, side) for name, side in sides.items()])
 
 
 def _how_much(load: Load, options: Options) -> str:
     if options.mode == "consume":
-        return counted(load.concurrency, "reader")
-    sizes = f"values of {counted(load.size, 'byte')}"
+        return pluralize(load.concurrency, "reader")
+    sizes = f"values of {pluralize(load.size, 'byte')}"
     codec = "" if options.compression == "none" else f", {options.compression}"
-    return f"{sizes}{codec}, {load.concurrency} x {counted(load.batch, 'record')} in flight"
+    return f"{sizes}{codec}, {load.concurrency} x {pluralize(load.batch, 'record')} in flight"
 
 
 def _row(name: str, side: Results) -> tuple[object, ...]:

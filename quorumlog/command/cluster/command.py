@@ -32,12 +32,12 @@ from quorumlog.command.terminal.node_notes import (
 )
 from quorumlog.command.terminal.output import (
     Styled,
-    lasting,
-    note,
+    format_duration,
+    format_size,
+    print_info,
+    print_result,
     print_structured,
     print_table,
-    say,
-    sized,
 )
 from quorumlog.command.top.command import top
 
@@ -95,11 +95,11 @@ async def status(options: Options) -> int:
     else:
         print_table(_TITLES, [_row(found, node, lags.get(node.node_id)) for node in found.nodes])
         print_notes(found)
-    say(f"\n{_summary(found)}")
+    print_result(f"\n{_summary(found)}")
     if not found.leader_id and is_from_outside(found):
-        note(f"hint: {ASK_A_MEMBER}")
+        print_info(f"hint: {ASK_A_MEMBER}")
     elif not found.leader_id:
-        note("hint: writes fail until a majority of the nodes can reach each other and elect a leader")
+        print_info("hint: writes fail until a majority of the nodes can reach each other and elect a leader")
     return code
 
 
@@ -127,7 +127,14 @@ def _row(status: ClusterStatus, node: NodeStatus, lag: int | None) -> tuple[obje
     head = (node.node_id, _role_cell(status, node), node.client_address)
     if not node.reachable:
         return (*head, *[None] * (len(_TITLES) - len(head)))
-    return (*head, node.term, node.commit_index, lag, sized(node.log_bytes), lasting(node.uptime_ms))
+    return (
+        *head,
+        node.term,
+        node.commit_index,
+        lag,
+        format_size(node.log_bytes),
+        format_duration(node.uptime_ms),
+    )
 
 
 def _wide_row(status: ClusterStatus, node: NodeStatus, lag: int | None) -> tuple[object, ...]:
@@ -143,13 +150,13 @@ def _wide_row(status: ClusterStatus, node: NodeStatus, lag: int | None) -> tuple
         node.applied_index,
         lag,
         f"{node.log_start}..{node.log_end}",
-        sized(node.log_bytes),
+        format_size(node.log_bytes),
         node.segments,
         f"{node.fsync_p99_us / 1000:g} ms" if node.fsync_count else None,
-        sized(node.disk_free_bytes) if node.disk_total_bytes else None,
+        format_size(node.disk_free_bytes) if node.disk_total_bytes else None,
         f"{node.open_files}/{node.open_files_max or '-'}" if node.open_files else None,
         node.version,
-        lasting(node.uptime_ms),
+        format_duration(node.uptime_ms),
         notes,
     )
 
@@ -173,7 +180,7 @@ async def upgrade(options: Options) -> int:
         level = await client.upgrade()
     if not print_structured({"feature_level": level, "before": before}, options.output):
         change = "unchanged" if level == before else f"raised from {before}"
-        say(f"feature level {level} ({change})")
+        print_result(f"feature level {level} ({change})")
     return 0
 
 
@@ -201,9 +208,9 @@ async def undo_clean(options: Options) -> int:
         undone = [await client.undo_compaction(name) for name in names]
     if not print_structured(undone, options.output):
         if not undone:
-            note("no topic was compacted in the last hour")
+            print_info("no topic was compacted in the last hour")
         for topic in undone:
-            say(f"{topic.name}: compaction undone and disabled")
+            print_result(f"{topic.name}: compaction undone and disabled")
     return 0
 
 
@@ -227,11 +234,13 @@ async def rewind_time(options: Options) -> int:
         now_ms = time.time_ns() // 1_000_000
         for node in (await client.status()).nodes:
             if node.clock_ms and (behind_ms := now_ms - node.clock_ms) > _DIFFERENCE_MS_MAX:
-                problem = f"the clock of {node.node_id} is {lasting(behind_ms)} behind that of this machine"
+                problem = (
+                    f"the clock of {node.node_id} is {format_duration(behind_ms)} behind that of this machine"
+                )
                 raise InvalidRequest(problem, hint="correct the clocks first: quorumlog doctor shows them")
         await client.set_setting("log.time", "now")
     if not print_structured({"log.time": "now"}, options.output):
-        say("the log's time now matches the nodes' clocks")
+        print_result("the log's time now matches the nodes' clocks")
     return 0
 
 

@@ -12,7 +12,7 @@ from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, Group, command
 from quorumlog.command.shell.retention_preview import cluster_loss, declined_loss
-from quorumlog.command.terminal.output import print_structured, print_table, say
+from quorumlog.command.terminal.output import print_result, print_structured, print_table
 
 NOT_SET = "not set"
 
@@ -54,7 +54,7 @@ async def get(options: Options) -> int:
     if print_structured(chosen, options.output):
         return 0
     if len(options.keys) == 1:
-        say(chosen[0].value)
+        print_result(chosen[0].value)
         return 0
     titles = ["KEY", "VALUE", "FROM", "MEANING"]
     rows = [[each.key, each.value or "-", each.source or NOT_SET, each.help] for each in chosen]
@@ -103,7 +103,7 @@ async def _set(options: Options) -> int:
         await client.set_setting(options.key, options.value)
         value = _named(options.key, await client.settings()).value
     if not print_structured({options.key: value}, options.output):
-        say(f"{options.key} = {value or NOT_SET}")
+        print_result(f"{options.key} = {value or NOT_SET}")
     return 0
 
 

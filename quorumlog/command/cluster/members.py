@@ -16,13 +16,13 @@ from quorumlog.command.shell.parser import Argument, command
 from quorumlog.command.terminal.node_notes import NO_ANSWER, ROLE_STYLES, notes_on
 from quorumlog.command.terminal.output import (
     Styled,
-    counted,
-    lasting,
-    note,
+    format_duration,
+    format_size,
+    pluralize,
+    print_info,
+    print_result,
     print_structured,
     print_table,
-    say,
-    sized,
 )
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ async def add(options: Options) -> int:
             watching.cancel()
             await asyncio.gather(watching, return_exceptions=True)
     if not print_structured(changed, options.output):
-        say(f"{options.node}: added as a voter; {_members(changed)}")
+        print_result(f"{options.node}: added as a voter; {_members(changed)}")
     return 0
 
 
@@ -88,7 +88,7 @@ async def _show_progress(client: AsyncClient, node_id: str) -> None:
         except QuorumlogError:
             line = ""  # add() reports it
         if line and line != shown:
-            note(line)
+            print_info(line)
             shown = line
         await asyncio.sleep(_POLL_S)
 
@@ -105,8 +105,10 @@ def _progress(status: ClusterStatus, node_id: str) -> str:
     nodes = {node.node_id: node for node in status.nodes if node.reachable}
     learner, leader = nodes.get(node_id), nodes.get(status.leader_id)
     if learner and leader and learner.log_start > max(1, leader.log_start):
-        return f"{node_id}: learner, copied {sized(learner.log_bytes)} of {sized(leader.log_bytes)}"
-    return f"{node_id}: learner, {counted(peer.lag, 'entry', 'entries')} behind"
+        return (
+            f"{node_id}: learner, copied {format_size(learner.log_bytes)} of {format_size(leader.log_bytes)}"
+        )
+    return f"{node_id}: learner, {pluralize(peer.lag, 'entry', 'entries')} behind"
 
 
 @command(
@@ -134,8 +136,8 @@ async def _remove(options: Options) -> int:
     async with client_of(options) as client:
         left = await client.remove_member(options.node)
     if not print_structured(left, options.output):
-        say(f"{options.node}: removed; {_members(left)}")
-    note(f"hint: now stop {options.node}; delete its data directory before you add it again")
+        print_result(f"{options.node}: removed; {_members(left)}")
+    print_info(f"hint: now stop {options.node}; delete its data directory before you add it again")
     return 0
 
 
@@ -156,7 +158,7 @@ async def set_address(options: Options) -> int:
     async with client_of(options) as client:
         changed = await client.set_member_address(options.node, options.address)
     if not print_structured(changed, options.output):
-        say(f"{options.node}: the peer address is {options.address}")
+        print_result(f"{options.node}: the peer address is {options.address}")
     return 0
 
 
@@ -186,7 +188,7 @@ async def transfer(options: Options) -> int:
     async with client_of(options) as client:
         leader_id = await client.transfer_leadership(options.node)
     if not print_structured({"leader_id": leader_id}, options.output):
-        say(f"{leader_id} is the leader")
+        print_result(f"{leader_id} is the leader")
     return 0
 
 
@@ -206,7 +208,7 @@ async def check_stop(options: Options) -> int:
     async with client_of(options) as client:
         check = await client.check_stop(options.node)
     if not print_structured(check, options.output):
-        say(f"{check.node_id}: {'safe' if check.safe else 'not safe'} to stop: {check.reason}")
+        print_result(f"{check.node_id}: {'safe' if check.safe else 'not safe'} to stop: {check.reason}")
     return 0 if check.safe else 1
 
 
@@ -225,7 +227,7 @@ async def members(options: Options) -> int:
     else:
         print_table(_TITLES, [_row(status, member) for member in status.members])
     print_notes(status)
-    say(f"\n{_members(status.members)}; leader {status.leader_id or 'none'}")
+    print_result(f"\n{_members(status.members)}; leader {status.leader_id or 'none'}")
     return 0
 
 
@@ -243,7 +245,7 @@ def _wide_row(status: ClusterStatus, member: Member) -> tuple[object, ...]:
     node = next((each for each in status.nodes if each.node_id == member.node_id), None)
     more: tuple[object, ...] = (None if node is None else node.client_address, None, None, None, None)
     if node is not None and node.reachable:
-        uptime = lasting(node.uptime_ms)
+        uptime = format_duration(node.uptime_ms)
         more = node.client_address, node.term, node.applied_index, node.version, uptime
     return (*_row(status, member), *more, member.directory_id or None)
 
@@ -252,11 +254,11 @@ def print_notes(status: ClusterStatus) -> None:
     """Print each node's problems on separate lines, because they are too long for the table."""
     for node in status.nodes:
         for text in notes_on(status, node.node_id):
-            say(f"  {node.node_id}: {text}")
+            print_result(f"  {node.node_id}: {text}")
 
 
 def _members(members: tuple[Member, ...]) -> str:
     voters = [member.node_id for member in members if not member.learner]
     learners = [member.node_id for member in members if member.learner]
-    text = f"{counted(len(voters), 'voter')}: {', '.join(voters)}"
+    text = f"{pluralize(len(voters), 'voter')}: {', '.join(voters)}"
     return f"{text}; learners: {', '.join(learners)}" if learners else text

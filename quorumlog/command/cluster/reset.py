@@ -17,7 +17,13 @@ from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, command
-from quorumlog.command.terminal.output import complain, counted, note, print_structured, say
+from quorumlog.command.terminal.output import (
+    pluralize,
+    print_info,
+    print_result,
+    print_stderr,
+    print_structured,
+)
 
 _SHOWN: Final = 10  # topics, and partitions of each
 _RISK: Final = """\
@@ -52,7 +58,7 @@ def reset(options: Options) -> int:
     try:
         return _reset(options, Path(options.to).absolute())
     except (BackupFailed, OSError) as error:
-        complain(f"error: {error}")
+        print_stderr(f"error: {error}")
         return 1
 
 
@@ -65,7 +71,7 @@ def _reset(options: Options, new: Path) -> int:
     with tempfile.TemporaryDirectory(prefix=".backup-", dir=new if new.is_dir() else new.parent) as backup:
         found = run_job(do="inspect", target=backup, directory=options.directory, to=str(new))
         node, cluster = found["node_id"], found["cluster"]
-        complain(_losses(found))
+        print_stderr(_losses(found))
         code = declined(options, f"resetting {cluster}", f"reset cluster {cluster} to the data of {node}")
         if code is not None:
             return code
@@ -74,9 +80,13 @@ def _reset(options: Options, new: Path) -> int:
             do="restore", target=backup, id="", directory=str(new), node_id=node, cluster="", keep_all=False
         )
     if not print_structured({**found, "directory": str(new)}, options.output):
-        say(f"{options.to}: {counted(len(found['ends']), 'topic')}, as of entry {found['raft_index']}")
-        note(f"1. start {node} on the new directory, with only itself in `peers`, and restart the clients")
-        note("2. add other nodes with empty directories: quorumlog cluster add NODE ADDRESS")
+        print_result(
+            f"{options.to}: {pluralize(len(found['ends']), 'topic')}, as of entry {found['raft_index']}"
+        )
+        print_info(
+            f"1. start {node} on the new directory, with only itself in `peers`, and restart the clients"
+        )
+        print_info("2. add other nodes with empty directories: quorumlog cluster add NODE ADDRESS")
     return 0
 
 
@@ -89,5 +99,5 @@ def _losses(found: Mapping[str, Any]) -> str:
         offsets = ", ".join(map(str, ends[:_SHOWN])) + (", ..." if len(ends) > _SHOWN else "")
         lines.append(f"  {name} ends at {offsets}")
     if len(found["ends"]) > _SHOWN:
-        lines.append(f"  and {counted(len(found['ends']) - _SHOWN, 'more topic')}")
+        lines.append(f"  and {pluralize(len(found['ends']) - _SHOWN, 'more topic')}")
     return "\n".join([*lines, _RISK])

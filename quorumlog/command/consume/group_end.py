@@ -11,7 +11,7 @@ from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.records import RecordBatch
 from quorumlog.client.consumer.consumer import AsyncConsumer
-from quorumlog.command.terminal.output import counted, note
+from quorumlog.command.terminal.output import pluralize, print_info
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.delays import PREFIX
 
@@ -64,7 +64,9 @@ class GroupEnd:
                 return None
             elif (polls := polls + 1) == _QUIET_POLLS:
                 hint = f"see quorumlog group describe {self._group}"
-                note(f"waiting for the group to reach the end of {counted(left, 'partition')}; {hint}")
+                print_info(
+                    f"waiting for the group to reach the end of {pluralize(left, 'partition')}; {hint}"
+                )
 
     async def _unfinished(self) -> int:
         """Count the partitions whose end the group has not committed."""

@@ -18,7 +18,7 @@ from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError, Unavailable, UnknownOption
 from quorumlog.command.dev.state import FILE, DevNode, DevState, read_state
 from quorumlog.command.shell.kafka_listeners import add_listeners, level_warning
-from quorumlog.command.terminal.output import note
+from quorumlog.command.terminal.output import print_info
 from quorumlog.local.addresses import KAFKA_PORT, Addresses, usual_addresses, usual_or_free_addresses
 from quorumlog.local.cluster import START_TIMEOUT_S
 from quorumlog.local.process import end_of_log
@@ -149,7 +149,7 @@ class DevCluster:
             try:
                 async with AsyncClient(state.servers, connect_timeout_ms=500) as client:
                     if state.kafka_port and (warning := level_warning((await client.status()).feature_level)):
-                        note(warning)
+                        print_info(warning)
                     return
             except Unavailable:
                 if time.monotonic() > deadline_s:

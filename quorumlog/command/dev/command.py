@@ -70,7 +70,7 @@ def start(options: Options) -> int:
     from quorumlog.command.shell.kafka_listeners import bootstrap_servers
     from quorumlog.command.shell.profile_file import load_profiles, save_profiles
     from quorumlog.command.shell.profiles import Profile
-    from quorumlog.command.terminal.output import counted, note
+    from quorumlog.command.terminal.output import pluralize, print_info
 
     if options.kafka is False and options.kafka_port:
         raise UnknownOption("--kafka-port cannot be combined with --no-kafka")
@@ -84,13 +84,13 @@ def start(options: Options) -> int:
     )
     profiles = load_profiles().with_one("dev", Profile(servers=state.servers))
     save_profiles(profiles.using("dev") if not profiles.in_use else profiles)
-    nodes = counted(len(state.nodes), "node")
-    note(f"{nodes} at {state.servers}; data in {cluster.directory}")
-    note(f"status page: http://{state.nodes[0].addresses.http}/")
+    nodes = pluralize(len(state.nodes), "node")
+    print_info(f"{nodes} at {state.servers}; data in {cluster.directory}")
+    print_info(f"status page: http://{state.nodes[0].addresses.http}/")
     if kafka := bootstrap_servers(node.addresses for node in state.nodes):
-        note(f"Kafka clients: {kafka}")
+        print_info(f"Kafka clients: {kafka}")
     if profiles.in_use not in ("", "dev"):
-        note(f"hint: profile {profiles.in_use} is in use; to change it: quorumlog profile use dev")
+        print_info(f"hint: profile {profiles.in_use} is in use; to change it: quorumlog profile use dev")
     return 0
 
 
@@ -130,21 +130,21 @@ def status(options: Options) -> int:
 @command("stop", "", _DIRECTORY, example="quorumlog dev stop")
 def stop(options: Options) -> int:
     """Stop the cluster, and keep its data."""
-    from quorumlog.command.terminal.output import note
+    from quorumlog.command.terminal.output import print_info
 
     cluster = _cluster(options)
-    note("stopped" if cluster.stop() else f"no cluster is running in {cluster.directory}")
+    print_info("stopped" if cluster.stop() else f"no cluster is running in {cluster.directory}")
     return 0
 
 
 @command("purge", "", _DIRECTORY, CONFIRMATION, example="quorumlog dev purge --yes")
 def purge(options: Options) -> int:
     """Stop the cluster, and delete its data."""
-    from quorumlog.command.terminal.output import note
+    from quorumlog.command.terminal.output import print_info
 
     cluster = _cluster(options)
     if cluster.state() is None:
-        note(f"no cluster in {cluster.directory}")
+        print_info(f"no cluster in {cluster.directory}")
         return 0
     code = declined(
         options, f"deleting the data in {cluster.directory}", f"delete all data in {cluster.directory}"
@@ -153,7 +153,7 @@ def purge(options: Options) -> int:
         return code
     cluster.stop()
     cluster.purge()
-    note(f"deleted {cluster.directory}")
+    print_info(f"deleted {cluster.directory}")
     return 0
 
 

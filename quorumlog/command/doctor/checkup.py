@@ -15,7 +15,7 @@ from typing import Final, Literal, TypeAlias
 from quorumlog.client.admin.describe import ClusterStatus, NodeStatus
 from quorumlog.command.terminal.advice import advice_on
 from quorumlog.command.terminal.node_notes import ASK_A_MEMBER, address_mismatch, is_from_outside
-from quorumlog.command.terminal.output import counted, lasting, sized
+from quorumlog.command.terminal.output import format_duration, format_size, pluralize
 
 Outcome: TypeAlias = Literal["ok", "warning", "failed", "unknown"]
 
@@ -184,7 +184,7 @@ def _quorum(evidence: Evidence, status: ClusterStatus) -> Check:
     voting = {node.node_id for node in evidence.nodes if node.reachable and not node.not_voting}
     present = [name for name in voters if name in voting]
     spare = len(present) - (len(voters) // 2 + 1)
-    found = f"{len(present)} of {counted(len(voters), 'voter')} up"
+    found = f"{len(present)} of {pluralize(len(voters), 'voter')} up"
     missing = ", ".join(name for name in voters if name not in voting)
     if spare < 0:
         return Check(
@@ -194,7 +194,7 @@ def _quorum(evidence: Evidence, status: ClusterStatus) -> Check:
             f"{found}; quorum is lost, so all writes fail",
             f"start or repair {missing}",
         )
-    survives = f"tolerates {counted(spare, 'failure')}" if spare else "one more failure loses quorum"
+    survives = f"tolerates {pluralize(spare, 'failure')}" if spare else "one more failure loses quorum"
     if missing:
         return Check("quorum", "", "warning", f"{found}; {survives}", f"start or repair {missing}")
     if len(voters) == 1:
@@ -350,7 +350,7 @@ def _state(evidence: Evidence, status: ClusterStatus, node: NodeStatus) -> Itera
         advice = "clients read from other nodes; check its disk and its link to the leader"
         yield Check("state", name, "warning", f"stale: {node.stale}", advice)
     elif not node.alarms:
-        yield Check("state", name, "ok", f"{node.role}, up for {lasting(node.uptime_ms)}")
+        yield Check("state", name, "ok", f"{node.role}, up for {format_duration(node.uptime_ms)}")
 
 
 def _replication(status: ClusterStatus, node: NodeStatus) -> Iterator[Check]:
@@ -367,11 +367,11 @@ def _replication(status: ClusterStatus, node: NodeStatus) -> Iterator[Check]:
         advice = f"check that they can reach each other's peer ports ({node.peer_address})"
         yield Check("replication", node.node_id, "failed", found, advice)
     elif peer.lag > LAG_MAX:
-        found = f"{counted(peer.lag, 'entry', 'entries')} behind"
+        found = f"{pluralize(peer.lag, 'entry', 'entries')} behind"
         advice = "wait; if the lag does not decrease, its disk or network is too slow for the load"
         yield Check("replication", node.node_id, "warning", found, advice)
     else:
-        yield Check("replication", node.node_id, "ok", f"{counted(peer.lag, 'entry', 'entries')} behind")
+        yield Check("replication", node.node_id, "ok", f"{pluralize(peer.lag, 'entry', 'entries')} behind")
 
 
 def _round_trip(probe: Probe | None, name: str) -> Iterator[Check]:
@@ -412,7 +412,7 @@ def _fsync(node: NodeStatus) -> Check:
     if not node.fsync_count:
         return Check("fsync", node.node_id, "unknown", "no fsync since startup")
     p50_s, p99_s = node.fsync_p50_us / 1e6, node.fsync_p99_us / 1e6
-    found = f"p50 {_seconds(p50_s)}, p99 {_seconds(p99_s)} ({counted(node.fsync_count, 'fsync')})"
+    found = f"p50 {_seconds(p50_s)}, p99 {_seconds(p99_s)} ({pluralize(node.fsync_count, 'fsync')})"
     if p99_s > FSYNC_S_MAX:
         outcome: Outcome = "failed" if p50_s >= FSYNC_S_FAILED else "warning"
         advice = "use a faster disk, or reduce other I/O on it: every write waits for an fsync"
@@ -431,13 +431,13 @@ def _disk(node: NodeStatus, largest: Sequence[tuple[str, int]]) -> Check:
         return Check("disk", node.node_id, "unknown", _TOO_OLD)
     if not node.disk_total_bytes:
         return Check("disk", node.node_id, "unknown", "the node cannot determine its disk usage")
-    found = f"{sized(node.disk_free_bytes)} of {sized(node.disk_total_bytes)} free"
-    found = f"{found}; the log uses {sized(node.log_bytes)}"
+    found = f"{format_size(node.disk_free_bytes)} of {format_size(node.disk_total_bytes)} free"
+    found = f"{found}; the log uses {format_size(node.log_bytes)}"
     if not is_disk_low(node):
         return Check("disk", node.node_id, "ok", found)
     advice = "free up space, or retain less: quorumlog topic alter, topic trim, log.retention_bytes"
     if largest:
-        advice += "; largest topics: " + ", ".join(f"{name} ({sized(size)})" for name, size in largest)
+        advice += "; largest topics: " + ", ".join(f"{name} ({format_size(size)})" for name, size in largest)
     is_full = node.disk_free_bytes < DISK_BYTES_FAILED
     return Check("disk", node.node_id, "failed" if is_full else "warning", found, advice)
 
@@ -514,8 +514,8 @@ def _own_certificate(evidence: Evidence) -> Iterator[Check]:
 def _certificate(name: str, subject: str, left_s: float) -> Check:
     advice = "replace it: nodes and clients load the new file within seconds, without a restart"
     if left_s <= 0:
-        return Check(name, subject, "failed", f"expired {lasting(int(-left_s * 1000))} ago", advice)
-    found = f"expires in {lasting(int(left_s * 1000))}"
+        return Check(name, subject, "failed", f"expired {format_duration(int(-left_s * 1000))} ago", advice)
+    found = f"expires in {format_duration(int(left_s * 1000))}"
     if left_s < CERTIFICATE_S_FAILED:
         return Check(name, subject, "failed", found, advice)
     if left_s < CERTIFICATE_S_MIN:

@@ -10,7 +10,7 @@ from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import servers_of, tls_of
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
-from quorumlog.command.terminal.output import counted, print_structured, say
+from quorumlog.command.terminal.output import pluralize, print_result, print_structured
 
 if TYPE_CHECKING:
     from quorumlog.command.doctor.checkup import Check
@@ -47,7 +47,7 @@ def _print(checks: list[Check]) -> None:
         _print_plainly(checks)
     counts = {outcome: sum(check.outcome == outcome for check in checks) for outcome in _OUTCOMES}
     summary = ", ".join(f"{count} {outcome}" for outcome, count in counts.items() if count)
-    say(f"\n{counted(len(checks), 'check')}: {summary}")
+    print_result(f"\n{pluralize(len(checks), 'check')}: {summary}")
 
 
 def _print_plainly(checks: list[Check]) -> None:
@@ -55,9 +55,9 @@ def _print_plainly(checks: list[Check]) -> None:
     widths = [max(map(len, column)) for column in zip(*columns, strict=True)]
     for check, cells in zip(checks, columns, strict=True):
         begin = "".join(f"{cell:<{width}}  " for cell, width in zip(cells, widths, strict=True))
-        say(f"{begin}{check.found}".rstrip())
+        print_result(f"{begin}{check.found}".rstrip())
         if check.advice:
-            say(f"{' ' * len(begin)}fix: {check.advice}")
+            print_result(f"{' ' * len(begin)}fix: {check.advice}")
 
 
 def _print_in_colour(checks: list[Check]) -> None:

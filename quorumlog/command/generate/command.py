@@ -17,7 +17,7 @@ from quorumlog.command.shell.connection import client_of, tls_of
 from quorumlog.command.shell.numbers import whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Argument, Group, OneOf, command
-from quorumlog.command.terminal.output import complain, note, say
+from quorumlog.command.terminal.output import print_info, print_result, print_stderr
 
 _FASTER_MAX = 1_000
 _NAMES = ("overview", "node", "topics", "groups")  # of dashboards.py, which loads only when needed
@@ -63,14 +63,14 @@ async def prometheus(options: Options) -> int:
         status = await client.status()
     nodes = {node.node_id: node.http_address for node in status.nodes if node.http_address}
     if not nodes:
-        complain("error: no reachable node serves metrics\nhint: set http.listen on each node")
+        print_stderr("error: no reachable node serves metrics\nhint: set http.listen on each node")
         return 1
     for node in status.nodes:
         if not node.http_address:
-            note(f"note: {node.node_id} is omitted: {_why_left_out(node)}")
+            print_info(f"note: {node.node_id} is omitted: {_why_left_out(node)}")
     tls = tls_of(options)
     if tls is not None and not tls.cert:
-        complain("error: Prometheus needs a client certificate\nhint: use --cert and --cert-key")
+        print_stderr("error: Prometheus needs a client certificate\nhint: use --cert and --cert-key")
         return 1
     files = TlsFiles(*map(os.path.abspath, (tls.ca, tls.cert, tls.key))) if tls is not None else None
     scraping = Scraping(status.cluster, nodes, files, f"{options.interval}s", options.alertmanager)
@@ -142,7 +142,7 @@ def dashboard_files(names: tuple[str, ...] = _NAMES) -> Mapping[str, str]:
 def _write(options: Options, files: Mapping[str, str]) -> int:
     """Print the files, or write them; ask before overwriting one that differs."""
     if options.output is None:
-        say("".join(files.values()), end="")
+        print_result("".join(files.values()), end="")
         return 0
     directory = Path(options.output)
     for name, text in files.items():
@@ -154,7 +154,7 @@ def _write(options: Options, files: Mapping[str, str]) -> int:
     directory.mkdir(parents=True, exist_ok=True)
     for name, text in files.items():
         (directory / name).write_text(text)
-        say(str(directory / name))
+        print_result(str(directory / name))
     return 0
 
 

@@ -21,13 +21,13 @@ from quorumlog.command.shell.numbers import seconds
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, OneOf, command
 from quorumlog.command.terminal.output import (
-    complain,
-    counted,
     exact_duration,
-    note,
+    pluralize,
+    print_info,
+    print_result,
+    print_stderr,
     print_structured,
     print_table,
-    say,
 )
 from quorumlog.proto.delays import PREFIX
 
@@ -65,7 +65,7 @@ async def list_groups(options: Options) -> int:
             some = groups[first : first + _DESCRIBED_AT_ONCE]
             rows += await asyncio.gather(*(_list_row(client, each, options) for each in some))
     if not groups:
-        note("no consumer groups yet; a consumer creates one: quorumlog consume TOPIC -g GROUP")
+        print_info("no consumer groups yet; a consumer creates one: quorumlog consume TOPIC -g GROUP")
         return 0
     print_table(["GROUP", "KIND", "STATE", "MEMBERS", "PARTITIONS", "LAG"], rows)
     return 0
@@ -122,7 +122,7 @@ async def describe(options: Options) -> int:
     idle = [member.name for member in group.members if member.member_id not in busy]
     _print_summary(group)
     if idle:
-        note(f"idle members: {', '.join(idle)}")
+        print_info(f"idle members: {', '.join(idle)}")
     return 0
 
 
@@ -141,7 +141,7 @@ async def explain(options: Options) -> int:
     ]
     print_table(["TIME", "EVENT", "MEMBER", "PARTITIONS", "REASON"], rows)
     for line in _waits(group):
-        say(line)
+        print_result(line)
     return 0
 
 
@@ -181,8 +181,8 @@ async def lag(options: Options) -> int:
         print_table(titles, [row for group in groups for row in _lag_rows(group, now_ms)])
     for group in groups:
         if unknown := sum(not each.has_lag for each in group.partitions):
-            complain(
-                f"warning: lag of {group.name} is unknown in {counted(unknown, 'partition')}: no commit yet"
+            print_stderr(
+                f"warning: lag of {group.name} is unknown in {pluralize(unknown, 'partition')}: no commit yet"
             )
     return code
 
@@ -274,7 +274,7 @@ async def configure(options: Options) -> int:
         group = await client.describe_group(options.group)
     if group.queue is None:
         warn_ignored(f"on {group.name}: it is not a queue", *_QUEUE_OPTIONS)
-    say(f"updated group {group.name} ({_settings(group)})")
+    print_result(f"updated group {group.name} ({_settings(group)})")
     return 0
 
 
@@ -294,7 +294,7 @@ async def _delete(options: Options) -> int:
         for name in options.groups:
             await client.delete_group(name)
             if not print_structured({"deleted": name}, options.output):
-                say(f"{name}: deleted")
+                print_result(f"{name}: deleted")
     return 0
 
 
@@ -386,8 +386,8 @@ def _settings(group: ConsumerGroup) -> str:
 
 
 def _print_summary(group: ConsumerGroup) -> None:
-    note(f"kind: {group.kind}, state: {_state(group)}, members: {len(group.members)}")
-    note(f"settings: {_settings(group)}")
+    print_info(f"kind: {group.kind}, state: {_state(group)}, members: {len(group.members)}")
+    print_info(f"settings: {_settings(group)}")
 
 
 def _waiting_s(group: ConsumerGroup, topic: str, now_ms: int) -> int:
@@ -408,7 +408,7 @@ def _waits(group: ConsumerGroup) -> list[str]:
         lines.append("the queue is paused")
     if group.members and group.queue is None:
         lines += [
-            f"{topic}: {counted(count, 'partition')} without a consumer" for topic, count in free.items()
+            f"{topic}: {pluralize(count, 'partition')} without a consumer" for topic, count in free.items()
         ]
     return lines
 

@@ -14,7 +14,13 @@ from quorumlog.command.shell.completions import complete_files, complete_groups,
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
-from quorumlog.command.terminal.output import counted, note, print_structured, print_table, say
+from quorumlog.command.terminal.output import (
+    pluralize,
+    print_info,
+    print_result,
+    print_structured,
+    print_table,
+)
 from quorumlog.command.terminal.times import local, readable
 
 if TYPE_CHECKING:
@@ -75,7 +81,7 @@ async def seek(options: Options) -> int:
             await _check(client, offsets)
         moves = [offset - before.get(place, offset) for place, offset in offsets.items()]
         skipped, again = sum(max(0, each) for each in moves), sum(max(0, -each) for each in moves)
-        note(f"{options.group}: {counted(skipped, 'record')} to skip, {again:,} to redeliver")
+        print_info(f"{options.group}: {pluralize(skipped, 'record')} to skip, {again:,} to redeliver")
         if options.execute:
             await client.seek_group(options.group, offsets)
     changes = [
@@ -85,7 +91,7 @@ async def seek(options: Options) -> int:
     if not print_structured(changes, options.output):
         print_table(["TOPIC", "PARTITION", "BEFORE", "OFFSET"], [list(each.values()) for each in changes])
     if not options.execute:
-        note("dry run: add --execute to apply the change")
+        print_info("dry run: add --execute to apply the change")
     return 0
 
 
@@ -104,7 +110,7 @@ async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition,
         return {place: offset for place, offset in offsets.items() if place.topic in topics}
     where = parse_place(options.to, "--to")
     if isinstance(where, dt.datetime):
-        note(f"{options.to} is {readable(local(where))}")
+        print_info(f"{options.to} is {readable(local(where))}")
     return await client.group_offsets_at(options.group, where, topics=options.topics or None)
 
 
@@ -185,5 +191,5 @@ async def export(options: Options) -> int:
     async with client_of(options) as client:
         group = await client.describe_group(options.group)
     for (topic, partition), offset in sorted(group.offsets.items()):
-        say(f"{topic},{partition},{offset}")
+        print_result(f"{topic},{partition},{offset}")
     return 0

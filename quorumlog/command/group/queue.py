@@ -17,13 +17,13 @@ from quorumlog.command.shell.numbers import seconds
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import OneOf, command
 from quorumlog.command.terminal.output import (
-    counted,
     exact_duration,
-    lasting,
-    note,
+    format_duration,
+    pluralize,
+    print_info,
+    print_result,
     print_structured,
     print_table,
-    say,
 )
 from quorumlog.proto.delays import PREFIX
 
@@ -53,7 +53,9 @@ async def pause(options: Options) -> int:
         for_ms = None if options.for_s is None else int(options.for_s * 1000)
         await client.pause_group(options.group, for_ms, options.reason)
     until = "" if for_ms is None else f" for {exact_duration(for_ms)}"
-    say(f"paused {options.group}{until}; to resume, run quorumlog group resume {shlex.quote(options.group)}")
+    print_result(
+        f"paused {options.group}{until}; to resume, run quorumlog group resume {shlex.quote(options.group)}"
+    )
     return 0
 
 
@@ -63,7 +65,7 @@ async def resume(options: Options) -> int:
     """Resume a paused queue."""
     async with client_of(options) as client:
         await client.resume_group(options.group)
-    say(f"resumed {options.group}")
+    print_result(f"resumed {options.group}")
     return 0
 
 
@@ -92,7 +94,7 @@ async def peek(options: Options) -> int:
     titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "CONSUMER", "SECONDS", "KEY", "VALUE"]
     print_table(titles, [_row(each) for each in found])
     if not found:
-        note(f"no jobs are {options.which}")
+        print_info(f"no jobs are {options.which}")
     return 0
 
 
@@ -132,7 +134,7 @@ def redrive(options: Options) -> int:
 async def _redrive(options: Options) -> int:
     async with client_of(options) as client:
         moved = await client.redrive_group(options.group)
-    say(f"{options.group}: {counted(moved, 'dead letter')} requeued")
+    print_result(f"{options.group}: {pluralize(moved, 'dead letter')} requeued")
     return 0
 
 
@@ -147,12 +149,12 @@ def describe_queue(group: Group) -> None:
     ]
     print_table(["TOPIC", "PARTITION", "OFFSET", "END", "OPEN", "FAILED", "STUCK"], rows)
     totals = f"delayed: {queue.delayed}, dead letters: {queue.dead}, expired: {queue.expired}"
-    note(f"open: {group.lag}, {totals}")
+    print_info(f"open: {group.lag}, {totals}")
     if not rows:
-        note("no worker has subscribed to a topic yet, so ready and delayed jobs are not counted")
+        print_info("no worker has subscribed to a topic yet, so ready and delayed jobs are not counted")
     if not queue.dead_letters:
-        note("no dead-letter topic: failed jobs are retried indefinitely")
+        print_info("no dead-letter topic: failed jobs are retried indefinitely")
     if queue.paused_for_ms != 0:
-        until = "" if queue.paused_for_ms is None else f" for {lasting(queue.paused_for_ms)}"
+        until = "" if queue.paused_for_ms is None else f" for {format_duration(queue.paused_for_ms)}"
         why = f" ({queue.pause_reason})" if queue.pause_reason else ""
-        note(f"paused{until}{why}; to resume, run quorumlog group resume {shlex.quote(group.name)}")
+        print_info(f"paused{until}{why}; to resume, run quorumlog group resume {shlex.quote(group.name)}")

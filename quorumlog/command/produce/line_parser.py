@@ -14,7 +14,7 @@ from quorumlog.command.produce.lines import LineSplitter
 from quorumlog.command.shell.ignored_options import given, warn_ignored
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.templates import parse_escapes
-from quorumlog.command.terminal.output import complain
+from quorumlog.command.terminal.output import print_stderr
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.text import TextStream
 
@@ -40,7 +40,7 @@ class LineEnds(TextStream):
             return text.replace(b"\r", b"\n") if self._first_end == b"\r" else text
         if not self._has_warned and b"\r" in text:
             self._has_warned = True
-            complain(
+            print_stderr(
                 "warning: the input has a CR without LF, which is kept inside its record; "
                 r"use -D '\r' if CR ends the lines, or --raw if it is data"
             )
@@ -104,7 +104,7 @@ class LineParser:
         """Check that the file is complete. Raises BadTable."""
         if isinstance(self._format, CsvFormat):
             if (field := self._format.kept_spaces) is not None:
-                complain(f"warning: spaces around unquoted CSV fields were kept, as in {field[:40]!r}")
+                print_stderr(f"warning: spaces around unquoted CSV fields were kept, as in {field[:40]!r}")
             self._format.end_file()
 
 
@@ -138,7 +138,7 @@ def _check_combination(options: Options) -> None:
     if options.key_delimiter == "":
         warn_ignored("if it is empty", "key_delimiter")
     if options.key_delimiter == r"\t":
-        complain(r"warning: --key-delimiter has no escapes; for a tab, use --format '%k\t%v'")
+        print_stderr(r"warning: --key-delimiter has no escapes; for a tab, use --format '%k\t%v'")
 
 
 def _input_format(options: Options) -> InputFormat | JsonFormat | KeyedJson | CsvFormat | None:

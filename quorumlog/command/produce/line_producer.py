@@ -19,7 +19,14 @@ from quorumlog.command.produce.line_parser import LineParser
 from quorumlog.command.produce.lines import LineSplitter, SkippedLine
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.options import Options
-from quorumlog.command.terminal.output import complain, counted, note, print_error, print_structured, say
+from quorumlog.command.terminal.output import (
+    pluralize,
+    print_error,
+    print_info,
+    print_result,
+    print_stderr,
+    print_structured,
+)
 from quorumlog.command.terminal.progress import Progress
 from quorumlog.proto.protocol import RECORD_BYTES_MAX
 from quorumlog.proto.text import BadText
@@ -131,7 +138,7 @@ class LineProducer:
                     break
             except (BadText, BadTable) as error:
                 advice = "; --raw sends the bytes as they are" if isinstance(error, BadText) else ""
-                complain(f"error: {path or 'stdin'}: {error}{advice}")
+                print_stderr(f"error: {path or 'stdin'}: {error}{advice}")
                 self.is_unreadable = True
                 break
         self._deliveries.put_nowait(None)
@@ -160,12 +167,12 @@ class LineProducer:
         seconds = time.monotonic() - self._start_s
         rate = f"{self.acknowledged / seconds:,.0f} records/s" if seconds > 0 else ""
         how = f": {self._place}" if self.acknowledged == 1 else f" in {seconds:.2f} s ({rate})"
-        parts = [f"{counted(self.acknowledged, 'record')} acknowledged{how}"]
+        parts = [f"{pluralize(self.acknowledged, 'record')} acknowledged{how}"]
         parts += [f"{self.skipped} skipped"] if self.skipped else []
         parts += [f"{self.failed} not acknowledged"] if self.failed else []
         parts += [f"stopped after line {self._stopped_after}"] if self._stopped_after else []
-        say = complain if self.failed or self.skipped or self.is_unreadable else note
-        say("; ".join(parts))
+        report = print_stderr if self.failed or self.skipped or self.is_unreadable else print_info
+        report("; ".join(parts))
 
     async def _send(self, producer: AsyncProducer, splitter: LineSplitter, lines: Sequence[bytes]) -> None:
         skipped = {line.number: _too_long(line, splitter.max_line_size) for line in splitter.skipped}
@@ -193,7 +200,7 @@ class LineProducer:
 
     def _report(self, skipped: dict[int, str]) -> None:
         for number in sorted(skipped):
-            complain(f"line {number}: skipped: {skipped[number]}")
+            print_stderr(f"line {number}: skipped: {skipped[number]}")
         self.skipped += len(skipped)
 
     async def _send_parsed(
@@ -255,7 +262,7 @@ def _print_acks(metadata: RecordMetadata | BatchMetadata, options: Options) -> N
         record = metadata.record(position) if isinstance(metadata, BatchMetadata) else metadata
         fields = {**record._asdict(), "token": str(record.token), "raft_index": record.raft_index}
         if not print_structured(fields, options.output):
-            say(f"{record.topic}/{record.partition} offset {record.offset}")
+            print_result(f"{record.topic}/{record.partition} offset {record.offset}")
 
 
 def _check_source(options: Options) -> None:

@@ -9,7 +9,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from quorumlog.command.shell.options import Options, options_of
-from quorumlog.command.terminal.output import be_quiet
+from quorumlog.command.terminal.output import set_quiet
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
@@ -62,7 +62,7 @@ def _look_up(kind: str, options: Options) -> list[str]:
     from quorumlog.client.base.errors import QuorumlogError
     from quorumlog.command.shell.connection import client_of, run
 
-    be_quiet(True)
+    set_quiet(True)
     found: list[str] = []
     timeouts = {"connect_timeout_ms": _LOOK_UP_TIMEOUT_MS, "request_timeout_ms": _LOOK_UP_TIMEOUT_MS}
     try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from quorumlog.command.shell.options import Options
-from quorumlog.command.terminal.output import complain, note
+from quorumlog.command.terminal.output import print_info, print_stderr
 
 _USAGE = 2
 _DECLINED = 1
@@ -19,10 +19,10 @@ def declined(options: Options, action: str, question: str) -> int | None:
     if options.yes:
         return None
     if not sys.stdin.isatty():
-        complain(f"error: {action} needs --yes if stdin is not a terminal")
+        print_stderr(f"error: {action} needs --yes if stdin is not a terminal")
         return _USAGE
-    complain(f"{question}? [y/N] ", end="")
+    print_stderr(f"{question}? [y/N] ", end="")
     if sys.stdin.readline().strip().lower() in ("y", "yes"):
         return None
-    note("cancelled; nothing has changed")
+    print_info("cancelled; nothing has changed")
     return _DECLINED

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.profile_file import profile_path
-from quorumlog.command.terminal.output import note, warn_on_stderr
+from quorumlog.command.terminal.output import print_info, warn_on_stderr
 from quorumlog.proto.protocol import DEFAULT_SERVERS
 
 if TYPE_CHECKING:
@@ -242,4 +242,4 @@ def _note_overridden_profile(options: Options) -> None:
     if getattr(options, "profile", None):
         sources = [setting.source for setting in settings_of(options).values() if setting is not None]
         for name in (source for source in sources if source.startswith("QUORUMLOG_")):
-            note(f"note: {name} is set, and overrides profile {options.profile}")
+            print_info(f"note: {name} is set, and overrides profile {options.profile}")

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import click
 from click.core import ParameterSource
 
-from quorumlog.command.terminal.output import complain
+from quorumlog.command.terminal.output import print_stderr
 
 _EVERYWHERE = ("quiet", "verbose", "no_progress")
 
@@ -27,14 +27,14 @@ def given(name: str) -> str | None:
 def warn_ignored(reason: str, *names: str) -> None:
     """Warn about each of these options that the user typed. `reason`: as in "without --rewrite"."""
     for flag in filter(None, map(given, names)):
-        complain(f"warning: {flag} has no effect {reason}")
+        print_stderr(f"warning: {flag} has no effect {reason}")
 
 
 def warn_repeated(typed: Iterable[click.Parameter]) -> None:
     """Warn about options that take one value, but got several."""
     for option, count in Counter(typed).items():
         if count > 1 and isinstance(option, click.Option) and not (option.multiple or option.is_flag):
-            complain(f"warning: {_flag(option)} is given {count} times; only the last value is used")
+            print_stderr(f"warning: {_flag(option)} is given {count} times; only the last value is used")
 
 
 def warn_not_taken(context: click.Context) -> None:
@@ -43,7 +43,7 @@ def warn_not_taken(context: click.Context) -> None:
     for option in root.command.params:
         name = option.name or ""
         if root.params.get(name) and name not in (*context.params, *_EVERYWHERE):
-            complain(f"warning: {_flag(option)} has no effect on {context.command_path}")
+            print_stderr(f"warning: {_flag(option)} has no effect on {context.command_path}")
 
 
 def _flag(option: click.Parameter) -> str:

@@ -20,7 +20,7 @@ from quorumlog.command.shell.help_page import Row, Section, examples, help_page,
 from quorumlog.command.shell.ignored_options import warn_not_taken, warn_repeated
 from quorumlog.command.shell.options import Options, options_of
 from quorumlog.command.shell.usage_errors import nearest, no_such_command
-from quorumlog.command.terminal.output import be_quiet, log_to_stderr, say
+from quorumlog.command.terminal.output import log_to_stderr, print_result, set_quiet
 from quorumlog.command.terminal.wording import use_parameters
 
 Parameters = Sequence[click.Parameter]
@@ -49,7 +49,7 @@ class OneOf(click.Choice[str]):
 
 def _print_help(context: click.Context, option: click.Parameter, value: bool) -> None:
     if value and not context.resilient_parsing:
-        say(page_of(context, everything=option.name == "help_all"))
+        print_result(page_of(context, everything=option.name == "help_all"))
         context.exit()
 
 
@@ -107,7 +107,7 @@ class Command(click.Command):
         warn_not_taken(ctx)
         use_parameters(self.params)
         options = options_of(ctx)
-        be_quiet(bool(getattr(options, "quiet", False)))
+        set_quiet(bool(getattr(options, "quiet", False)))
         if getattr(options, "verbose", False):
             log_to_stderr()
         if not inspect.iscoroutinefunction(self.callback):

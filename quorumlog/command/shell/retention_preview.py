@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.options import Options
-from quorumlog.command.terminal.output import complain, counted
+from quorumlog.command.terminal.output import pluralize, print_stderr
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe import Topic
@@ -32,7 +32,7 @@ def declined_loss(options: Options, loss: Callable[[AsyncClient], Coroutine[Any,
             except PermissionDenied:
                 text = "this change may delete records, which you are not permitted to count"
         if text:
-            complain(text)
+            print_stderr(text)
         return bool(text)
 
     if options.yes or not (sys.stdin.isatty() and sys.stderr.isatty()) or not run(preview):
@@ -56,7 +56,7 @@ async def topic_loss(client: AsyncClient, name: str, config: dict[str, Any]) -> 
         certain = max(0, excess, expired.get(each.partition, 0))
         exact += certain
         count += max(certain, _beyond(each.records, sizes.get(each.partition, 0), limits.retention_bytes))
-    total, lines = counted(topic.records, "record"), []
+    total, lines = pluralize(topic.records, "record"), []
     if count:
         bound = "up to about " if count > exact else "up to " if topic.cleanup == "compact" else ""
         lines.append(f"{name}: this limit deletes {bound}{count:,} of {total}")
@@ -87,7 +87,7 @@ async def cluster_loss(client: AsyncClient, key: str, value: str) -> str:
         count = _beyond(total, size, limit)
     bound = "up to" if is_age else "up to about"  # only whole segments are deleted
     return (
-        f"this limit deletes {bound} {count:,} of {counted(total, 'record')} in all topics" if count else ""
+        f"this limit deletes {bound} {count:,} of {pluralize(total, 'record')} in all topics" if count else ""
     )
 
 

@@ -43,7 +43,7 @@ def print_yaml(value: Any) -> None:
     text = yaml.safe_dump(
         plain, sort_keys=False, allow_unicode=True, default_flow_style=False, explicit_start=True
     )
-    say(text, end="")
+    print_result(text, end="")
 
 
 def print_json(value: Any, indent: int | None = None) -> None:
@@ -57,7 +57,7 @@ def as_json(value: Any, indent: int | None = None) -> str:
     return json.dumps(value, default=_plain, ensure_ascii=False, indent=indent)
 
 
-def say(text: str, end: str = "\n") -> None:
+def print_result(text: str, end: str = "\n") -> None:
     """Print a result to stdout; on a terminal, with control characters made visible."""
     print(_shown(text), end=end, flush=True)
 
@@ -122,19 +122,19 @@ def _in_colour() -> bool:
     return sys.stdout.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 
-def be_quiet(quiet: bool) -> None:
-    """Turn note() off or on."""
+def set_quiet(quiet: bool) -> None:
+    """Turn print_info() off or on."""
     global _quiet
     _quiet = quiet
 
 
-def note(text: str) -> None:
+def print_info(text: str) -> None:
     """Print progress, a summary or a hint to stderr, unless --quiet is given."""
     if not _quiet:
-        complain(text)
+        print_stderr(text)
 
 
-def complain(text: str, end: str = "\n") -> None:
+def print_stderr(text: str, end: str = "\n") -> None:
     """Print an error or a warning to stderr, also with --quiet."""
     print(visible_text(text) if sys.stderr.isatty() else text, end=end, file=sys.stderr, flush=True)
 
@@ -143,12 +143,12 @@ def print_error(error: QuorumlogError) -> None:
     """Print the message, the nodes that were tried, and advice."""
     from quorumlog.command.terminal.wording import hint_of, message_of
 
-    complain(f"error: {message_of(error)}")
+    print_stderr(f"error: {message_of(error)}")
     if len(error.attempts) > 1 or not error.answered:
         for attempt in error.attempts:
-            complain(f"  tried {attempt}")
+            print_stderr(f"  tried {attempt}")
     if hint := hint_of(error):
-        note(f"hint: {hint}")
+        print_info(f"hint: {hint}")
 
 
 def describe_os_error(error: OSError) -> str:
@@ -157,7 +157,7 @@ def describe_os_error(error: OSError) -> str:
     return f"{named}{error.strerror}" if error.strerror else str(error) or type(error).__name__
 
 
-def sized(size: int) -> str:
+def format_size(size: int) -> str:
     """Format a number of bytes: 512 B, 1.5 KiB, 20 MiB."""
     amount = float(size)
     for unit in ("B", "KiB", "MiB", "GiB"):
@@ -167,7 +167,7 @@ def sized(size: int) -> str:
     return f"{amount:.1f} TiB"
 
 
-def lasting(duration_ms: int) -> str:
+def format_duration(duration_ms: int) -> str:
     """Format a duration: 12 s, 3 min, 5 h, 2 d."""
     seconds = duration_ms // 1000
     for unit, size in (("d", 86400), ("h", 3600), ("min", 60)):
@@ -192,7 +192,7 @@ def exact_size(size: int) -> str:
     return min(exact, key=len, default=str(size))
 
 
-def counted(count: int, noun: str, plural: str = "") -> str:
+def pluralize(count: int, noun: str, plural: str = "") -> str:
     """Return "1 record", "2,000 records". `plural`: for nouns that do not just add an s."""
     return f"{count:,} {noun if count == 1 else plural or noun + 's'}"
 
@@ -230,7 +230,7 @@ def warn_on_stderr() -> None:
     class Warnings(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
             with suppress(OSError):  # a closed stderr must not fail the call that logs
-                complain(f"{record.levelname.lower()}: {self.format(record)}")
+                print_stderr(f"{record.levelname.lower()}: {self.format(record)}")
 
     logging.lastResort = Warnings(logging.WARNING)
 

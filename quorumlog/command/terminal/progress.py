@@ -7,7 +7,7 @@ from importlib.util import find_spec
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from quorumlog.command.terminal.output import complain, counted, lasting, sized
+from quorumlog.command.terminal.output import format_duration, format_size, pluralize, print_stderr
 
 if TYPE_CHECKING:
     from rich.progress import Progress as Bar
@@ -43,22 +43,22 @@ class Progress:
         """Show the number of acknowledged records, and their position in the file."""
         if self._bar is not None and self._task is not None:
             rate = records / max(now_s - self._start_s, 0.001)
-            text = f"{counted(records, 'record')}, {rate:,.0f}/s"
+            text = f"{pluralize(records, 'record')}, {rate:,.0f}/s"
             self._bar.update(self._task, completed=position, records=text)
         elif now_s - self._last_line_s >= LINE_EVERY_S:
             self._last_line_s = now_s
-            complain(progress_line(records, position, self._total, now_s - self._start_s))
+            print_stderr(progress_line(records, position, self._total, now_s - self._start_s))
 
 
 def progress_line(records: int, position: int, total: int, seconds: float) -> str:
     """Return a line with the amount, the rate and the remaining time."""
     parts = [
-        f"{counted(records, 'record')} acknowledged",
-        f"{sized(position)} of {sized(total)} ({100 * position // max(total, 1)} %)",
+        f"{pluralize(records, 'record')} acknowledged",
+        f"{format_size(position)} of {format_size(total)} ({100 * position // max(total, 1)} %)",
         f"{records / seconds:,.0f} records/s",
     ]
     if position:
-        parts.append(f"{lasting(int(1000 * seconds * (total - position) / position))} left")
+        parts.append(f"{format_duration(int(1000 * seconds * (total - position) / position))} left")
     return ", ".join(parts)
 
 

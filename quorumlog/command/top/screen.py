@@ -9,7 +9,7 @@ from rich.table import Table
 from rich.text import Text
 
 from quorumlog.command.terminal.node_notes import ROLE_STYLES
-from quorumlog.command.terminal.output import sized
+from quorumlog.command.terminal.output import format_size
 from quorumlog.command.top.view import Event, NodeRow, TopicRow, View, duration
 
 _EVENT_STYLES = {"good": "green", "bad": "red", "note": ""}
@@ -66,7 +66,7 @@ def _role(row: NodeRow) -> Text:
 
 
 def _figures(row: NodeRow) -> tuple[object, ...]:
-    size = None if row.log_bytes is None else sized(row.log_bytes)
+    size = None if row.log_bytes is None else format_size(row.log_bytes)
     lag = None if row.role == "leader" else row.lag
     return row.term, row.commit_index, row.applied_index, lag, size, row.entries_per_s
 

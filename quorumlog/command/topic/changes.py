@@ -18,14 +18,14 @@ from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import command
 from quorumlog.command.shell.retention_preview import declined_loss, topic_loss
 from quorumlog.command.terminal.output import (
-    complain,
-    counted,
     exact_duration,
     exact_size,
-    note,
+    format_size,
+    pluralize,
+    print_info,
+    print_result,
+    print_stderr,
     print_structured,
-    say,
-    sized,
 )
 from quorumlog.command.terminal.times import local, readable
 
@@ -60,7 +60,7 @@ def config_of(given: Sequence[str]) -> dict[str, Any]:
         if not found or not key:
             raise click.BadParameter(f"expected KEY=VALUE, got {each[:40]!r}", param_hint="--config")
         if key in config:
-            complain(f"warning: --config {key} is given twice; only the last value is used")
+            print_stderr(f"warning: --config {key} is given twice; only the last value is used")
         is_number = value.removeprefix("-").isdecimal() and value.isascii()
         if is_number:
             config[key] = int(value)
@@ -80,12 +80,15 @@ async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> Non
     try:
         settings = await client.settings() if wanted else ()
     except PermissionDenied:
-        note("note: max_record_bytes cannot raise the nodes' limits.record_bytes, which is hidden from you")
+        print_info(
+            "note: max_record_bytes cannot raise the nodes' limits.record_bytes, which is hidden from you"
+        )
         return
     for limit in (each.value for each in settings if each.key == "limits.record_bytes"):
         if wanted > size(limit):
             raise UnknownOption(
-                f"max_record_bytes: expected at most {limit}, the limit of the nodes, got {sized(wanted)}",
+                f"max_record_bytes: expected at most {limit}, the limit of the nodes, "
+                f"got {format_size(wanted)}",
                 hint="first raise limits.record_bytes in the configuration of every node",
             )
 
@@ -95,7 +98,7 @@ def warn_if_unlike_kafka(topic: Topic, config: dict[str, Any]) -> None:
     is_named = config.keys() & {"cleanup.policy", "retention.ms", "retention.bytes"}
     is_cut = topic.cleanup == "compact" and (topic.retention_ms or topic.retention_bytes)
     if is_named and is_cut and "delete" not in str(config.get("cleanup.policy")):
-        complain(
+        print_stderr(
             f"warning: {topic.name}: unlike in Kafka, retention also deletes the newest record of a key;"
             " to keep it, set retention.ms=-1 and retention.bytes=-1"
         )
@@ -147,7 +150,9 @@ async def _alter(config: dict[str, Any], options: Options) -> int:
         topic = await client.alter_topic(options.topic, config=config)
     warn_if_unlike_kafka(topic, config)
     if not print_structured(topic, options.output):
-        say(f"updated topic {topic.name} ({', '.join(describe_settings(topic)) or 'no retention limit'})")
+        print_result(
+            f"updated topic {topic.name} ({', '.join(describe_settings(topic)) or 'no retention limit'})"
+        )
     return 0
 
 
@@ -177,7 +182,7 @@ async def add_partitions(options: Options) -> int:
     async with client_of(options) as client:
         topic = await client.add_partitions(options.topic, options.partitions, force=options.force)
     if not print_structured(topic, options.output):
-        say(f"{topic.name}: {counted(len(topic.partitions), 'partition')}")
+        print_result(f"{topic.name}: {pluralize(len(topic.partitions), 'partition')}")
     return 0
 
 
@@ -235,10 +240,10 @@ async def _preview(before: Bound, options: Options) -> int:
         for each in chosen
     )
     shown = readable(local(before)) if isinstance(before, dt.datetime) else options.before
-    total = counted(sum(each.records for each in chosen), "record")
+    total = pluralize(sum(each.records for each in chosen), "record")
     is_relative = isinstance(before, int) and before < 0
     kept = f"keeping the last {shown[1:]} per partition" if is_relative else f"before {shown}"
-    (note if options.yes else complain)(f"{topic.name}: deleting {count:,} of {total}, {kept}")
+    (print_info if options.yes else print_stderr)(f"{topic.name}: deleting {count:,} of {total}, {kept}")
     return 0
 
 
@@ -246,5 +251,5 @@ async def _trim(before: Bound, options: Options) -> int:
     async with client_of(options) as client:
         topic = await client.trim_topic(options.topic, before, partition=options.partition)
     if not print_structured(topic, options.output):
-        say(f"{topic.name}: {counted(topic.records, 'record')} left")
+        print_result(f"{topic.name}: {pluralize(topic.records, 'record')} left")
     return 0

@@ -17,13 +17,13 @@ from quorumlog.command.shell.numbers import MAX_INT32, whole
 from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.parser import Group, command
 from quorumlog.command.terminal.output import (
-    complain,
-    counted,
-    note,
+    format_size,
+    pluralize,
+    print_info,
+    print_result,
+    print_stderr,
     print_structured,
     print_table,
-    say,
-    sized,
 )
 from quorumlog.command.topic.changes import (
     LIMITS,
@@ -85,7 +85,9 @@ async def create(options: Options) -> int:
         if created and not print_structured(created, options.output):
             for topic in created:
                 settings = ", ".join((f"partitions={len(topic.partitions)}", *describe_settings(topic)))
-                say(f"{'ensured' if options.if_not_exists else 'created'} topic {topic.name} ({settings})")
+                print_result(
+                    f"{'ensured' if options.if_not_exists else 'created'} topic {topic.name} ({settings})"
+                )
     return 0
 
 
@@ -122,7 +124,7 @@ async def list_topics(options: Options) -> int:
     if print_structured([_whole(*each) for each in zip(topics, measures, strict=False)], options.output):
         return 0
     if not topics:
-        note("no topics yet; create one: quorumlog topic create NAME")
+        print_info("no topics yet; create one: quorumlog topic create NAME")
         return 0
     titles = ["TOPIC", "PARTITIONS", "RECORDS", "CREATED"]
     rows: list[list[object]] = [
@@ -169,7 +171,7 @@ def _summed(measures: Measures) -> tuple[str | None, str | None, str | None]:
         return None, None, None
     oldest = min(each.first_append_time_ms for each in filled)
     newest = max(each.last_append_time_ms for each in filled)
-    return sized(sum(each.bytes for each in filled)), _time(oldest), _time(newest)
+    return format_size(sum(each.bytes for each in filled)), _time(oldest), _time(newest)
 
 
 def _records(topic: Topic, offsets: int) -> str:
@@ -221,15 +223,15 @@ async def describe(options: Options) -> int:
         print_table(titles, [row[: len(titles)] for row in rows])
     for topic, measure in zip(topics, measures, strict=True):
         if settings := ", ".join(describe_settings(topic)):
-            note(f"{topic.name}: {settings}")
+            print_info(f"{topic.name}: {settings}")
         if archived := topic.archived:
-            size = sized(archived.bytes)
-            retained = f"{counted(archived.records, 'record')} ({size})" if archived.records else size
+            size = format_size(archived.bytes)
+            retained = f"{pluralize(archived.records, 'record')} ({size})" if archived.records else size
             action = "compaction" if topic.cleanup == "compact" else "archive rewrite"
             when = _time(archived.time_ms)
-            note(f"{topic.name}: last {action}: {when}, {retained} retained")
+            print_info(f"{topic.name}: last {action}: {when}, {retained} retained")
         if dead := sum(each.dead_bytes for each in measure):
-            note(f"{topic.name}: {sized(dead)} of deleted records not yet reclaimed from disk")
+            print_info(f"{topic.name}: {format_size(dead)} of deleted records not yet reclaimed from disk")
     return 0
 
 
@@ -249,7 +251,7 @@ def delete(options: Options) -> int:
 async def _preview(options: Options) -> int:
     async with client_of(options) as client:
         for name in options.topics:
-            complain(f"{name}: {counted((await client.describe_topic(name)).records, 'record')}")
+            print_stderr(f"{name}: {pluralize((await client.describe_topic(name)).records, 'record')}")
     return 0
 
 
@@ -258,7 +260,7 @@ async def _delete(options: Options) -> int:
         for name in options.topics:
             await client.delete_topic(name)
             if not print_structured({"deleted": name}, options.output):
-                say(f"{name}: deleted")
+                print_result(f"{name}: deleted")
     return 0
 
 
