@@ -1,4 +1,4 @@
-"""Records to batch bytes and back: columns, codecs, checksums, limits.
+"""Encodes and decodes record batches: columns, codecs, checksums, limits.
 
 A batch is a BatchHeader, which servers read, and a body, which they never do: the producer's bytes are
 stored, travel between peers and reach the consumer unchanged. The body is a BatchBody (columns) under a
@@ -30,13 +30,14 @@ from quorumlog.proto.kafka import records as kafka
 from quorumlog.proto.kafka.compression import has_all_codecs
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, RECORD_BYTES_MAX
 
-# BatchHeader.encoding.
+# The values of BatchHeader.encoding.
 ENCODING_COLUMNS = 1  # BatchBody
 ENCODING_KAFKA = 2
 ENCODING_MERGED = 3  # BatchBody with parts
 
-# Each record takes this much of a body as it stands, packed or not. An empty value costs as much unpacked,
-# and without a floor a body of a few bytes could claim (and make every replica's view hold) 2**32 records.
+# The minimum size of a record in a stored body, compressed or not. An empty value takes this much
+# uncompressed. Without a minimum, a body of a few bytes could claim 2**32 records, and every replica's offset
+# index would have to hold them.
 MIN_RECORD_BYTES = 2
 
 _CODECS = frozenset(batch_pb2.Codec.values())  # values() makes a new list each time
@@ -68,7 +69,10 @@ class BatchTooLarge(BatchError):
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A producer's record. `None` is not `b""`: a null value is a tombstone, a null key no key."""
+    """A record to produce.
+
+    `None` differs from `b""`: a null value is a tombstone, and a null key is no key.
+    """
 
     value: bytes | None
     key: bytes | None = None
@@ -77,7 +81,7 @@ class Record:
 
     @property
     def size(self) -> int:
-        """Bytes that count against the limit of a record."""
+        """The size in bytes that counts against the record size limit."""
         size = len(self.value or b"") + len(self.key or b"")
         if self.headers:
             size += sum(len(name.encode()) + len(value) for name, value in self.headers)
@@ -87,7 +91,7 @@ class Record:
 class Parts(NamedTuple):
     """The original batches of a merged batch, column by column."""
 
-    offset_deltas: Sequence[int]  # of each base offset, less that of the merged batch
+    offset_deltas: Sequence[int]  # each part's base offset, relative to that of the merged batch
     spans: Sequence[int]
     append_times_ms: Sequence[int]  # as stored: the merged batch's own time caps them after a clock rewind
     raft_indexes: Sequence[int]
@@ -127,13 +131,13 @@ class Parts(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class BatchColumns:
-    """A decoded batch, column by column: a consumer's fast path, without an object per record."""
+    """A decoded batch in columns, which lets a consumer avoid creating an object per record."""
 
     values: Sequence[bytes | None]
     keys: Sequence[bytes | None] | None  # None: no record has a key
     first_timestamp_ms: int
     timestamp_deltas: Sequence[int]  # empty: all equal first_timestamp_ms
-    offset_deltas: Sequence[int]  # of each record, less the batch's base offset
+    offset_deltas: Sequence[int]  # each record's offset, relative to the batch's base offset
     headers: dict[int, tuple[Header, ...]] = field(default_factory=dict)  # by position, only if there are any
     size: int = field(default=0, compare=False)  # of the body without compression, in bytes
     parts: Parts | None = None  # only of a merged batch
@@ -154,14 +158,14 @@ class BatchColumns:
 
 
 class ParsedBatch:
-    """A batch of which only some records are needed: Python objects are made for those alone."""
+    """A parsed batch that creates Python objects only for the records that are requested."""
 
     __slots__ = ("body", "count", "first_timestamp_ms", "memory_bytes", "offset_deltas", "parts")
 
     def __init__(
         self, header: batch_pb2.BatchHeader, body: Buffer, *, max_batch_bytes: int = BATCH_BYTES_MAX
     ) -> None:
-        """Parse a batch that check_batch has found in order. Raises BadBatch."""
+        """Parse a batch that has passed check_batch. Raises BadBatch."""
         if header.encoding == ENCODING_KAFKA:
             columns = _decode_kafka(header, bytes(body), max_batch_bytes)
             parsed, size = (
@@ -181,7 +185,7 @@ class ParsedBatch:
         self.memory_bytes = size + items * _ITEM_BYTES + len(parsed.headers) * _HEADERS_BYTES
 
     def keys(self, first: int, last: int) -> Sequence[bytes | None] | None:
-        """Return the keys at these positions (half-open); None: no record has one. Raises BadBatch."""
+        """Return the keys at positions [first, last), or None if no record has a key. Raises BadBatch."""
         body = self.body
         return _part(body.keys, body.null_keys, first, last, "null_keys") if body.keys else None
 
@@ -211,7 +215,7 @@ def encode_batch(
     max_record_bytes: int = RECORD_BYTES_MAX,
     max_batch_bytes: int = BATCH_BYTES_MAX,
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
-    """Return header and body of a batch of at least one record; producer fields are left for the caller."""
+    """Return the header and body of a non-empty batch. The caller sets the producer fields."""
     if not records:
         raise BadBatch("a batch must contain at least one record")
     _check_record_sizes((record.size for record in records), max_record_bytes)
@@ -234,9 +238,9 @@ def encode_columns(
     *,
     max_batch_bytes: int = BATCH_BYTES_MAX,
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
-    """Return the batch of records that are given column by column; `headers`: by position.
+    """Encode a batch from columns. `headers` maps a record's position to its headers.
 
-    The caller has checked their sizes.
+    The caller must have checked the record sizes.
     """
     body = columns_body(values, keys, timestamps_ms, headers)
     return seal(body, len(values), timestamps_ms[0], timestamps_ms[-1], codec, max_batch_bytes)
@@ -283,7 +287,7 @@ def encode_record(
 
 
 def _without_nulls(column: Sequence[bytes | None], nulls: MutableSequence[int]) -> Sequence[bytes]:
-    """Return the column with empty values for nulls, whose positions go into `nulls`."""
+    """Return the column with nulls replaced by empty values, and add their positions to `nulls`."""
     if None not in column:
         return cast("Sequence[bytes]", column)
     nulls.extend([position for position, each in enumerate(column) if each is None])
@@ -298,7 +302,7 @@ def encode_values(
     max_record_bytes: int = RECORD_BYTES_MAX,
     max_batch_bytes: int = BATCH_BYTES_MAX,
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
-    """Return the batch of records that have nothing but a value and one common time: 36 us per 1,000."""
+    """Encode a batch of values that share one timestamp and have no keys or headers (36 us per 1,000)."""
     if not values:
         raise BadBatch("a batch must contain at least one record")
     _check_record_sizes(map(len, values), max_record_bytes)
@@ -310,7 +314,7 @@ def encode_values(
 def check_batch_header(
     header: batch_pb2.BatchHeader, body: Buffer, *, max_batch_bytes: int = BATCH_BYTES_MAX
 ) -> None:
-    """Check a producer's batch, as a server does: everything that needs no decoding.
+    """Validate a producer's batch as far as possible without decoding it, as a server does.
 
     Raises BadBatch, BatchTooLarge or BadChecksum.
     """
@@ -329,7 +333,7 @@ def check_batch_header(
 
 
 def check_batch(header: batch_pb2.BatchHeader, body: Buffer) -> None:
-    """Check a batch that comes back from a log, cleaned or not. Raises BadBatch or BadChecksum."""
+    """Validate a batch that was read from a log, compacted or not. Raises BadBatch or BadChecksum."""
     _check_known(header)
     _check_body(header, body)
 
@@ -345,7 +349,7 @@ def decode_batch(
 def decode_checked_batch(
     header: batch_pb2.BatchHeader, body: Buffer, *, max_batch_bytes: int = BATCH_BYTES_MAX
 ) -> BatchColumns:
-    """Unpack a batch that check_batch has found in order. Raises BadBatch."""
+    """Decode a batch that has passed check_batch. Raises BadBatch."""
     if header.encoding == ENCODING_KAFKA:
         return _decode_kafka(header, bytes(body), max_batch_bytes)
     count = header.count
@@ -367,7 +371,7 @@ def decode_checked_batch(
 def with_records(
     header: batch_pb2.BatchHeader, body: Buffer, positions: Sequence[int]
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
-    """Return a batch with some of its records, not all of them, at their offsets. Raises BadBatch."""
+    """Return a batch with a proper subset of its records, which keep their offsets. Raises BadBatch."""
     found = decode_checked_batch(header, body)
     if header.encoding == ENCODING_KAFKA:
         codec, packed = header.codec, kafka.filter_records(bytes(body), positions)
@@ -386,7 +390,10 @@ def with_records(
 def body_of(
     found: BatchColumns, positions: Sequence[int], *, is_filtered: bool, base_delta: int = 0
 ) -> batch_pb2.BatchBody:
-    """Return the body of some records. `is_filtered`: it states their offset deltas, less `base_delta`."""
+    """Return a body with the records at `positions`.
+
+    If `is_filtered`, the body lists their offset deltas, relative to `base_delta`.
+    """
     kept = batch_pb2.BatchBody()
     kept.values.extend(_without_nulls([found.values[each] for each in positions], kept.null_values))
     if found.keys is not None:
@@ -403,12 +410,15 @@ def body_of(
 
 
 def readable_encodings() -> tuple[int, ...]:
-    """Return the `encodings` of a read request: Kafka batches need the packages of all codecs."""
+    """Return the `encodings` for a read request.
+
+    Kafka batches are included only if all codecs are installed.
+    """
     return (ENCODING_KAFKA, ENCODING_MERGED) if has_all_codecs() else (ENCODING_MERGED,)
 
 
 def _decode_kafka(header: batch_pb2.BatchHeader, body: bytes, limit: int) -> BatchColumns:
-    """Kafka producers bound a batch's compressed size, so the usual limit would be too low."""
+    """Decode a Kafka batch with a higher limit, because Kafka producers bound only the compressed size."""
     try:
         found = kafka.decode(body, kafka.UNPACKED_BYTES_MAX if limit >= BATCH_BYTES_MAX else limit)
     except BadBody as error:
@@ -459,7 +469,10 @@ def seal(
 
 
 def _pack(codec: batch_pb2.Codec, body: bytes, min_bytes: int) -> tuple[batch_pb2.Codec, bytes]:
-    """Compress, unless that does not pay or gives less than `min_bytes`: the header names the codec used."""
+    """Compress a body, unless that saves nothing or yields less than `min_bytes`.
+
+    Also return the codec used.
+    """
     if codec == batch_pb2.CODEC_NONE or len(body) < _MIN_COMPRESSED_BYTES:
         return batch_pb2.CODEC_NONE, body
     if codec not in _CODECS:
@@ -530,7 +543,7 @@ def _with_nulls(column: Sequence[bytes], nulls: Sequence[int], name: str) -> Seq
 def _part(
     column: Sequence[bytes], nulls: Sequence[int], first: int, last: int, name: str
 ) -> Sequence[bytes | None]:
-    """Return a column from position `first` to before `last`, with its nulls."""
+    """Return positions [first, last) of a column, with its nulls restored."""
     if not nulls:
         return column[first:last]
     if len(nulls) > len(column) or nulls[-1] >= len(column):
@@ -540,7 +553,7 @@ def _part(
 
 
 def _offset_deltas(deltas: Sequence[int], header: batch_pb2.BatchHeader) -> Sequence[int]:
-    """Return each record's offset less that of the batch. Only a cleaned batch states them."""
+    """Return each record's offset relative to the batch's. Only a filtered batch stores these explicitly."""
     if header.span == header.count:
         _check_column("offset_deltas", len(deltas), 0)
         return range(header.count)
@@ -560,7 +573,7 @@ def _headers(headers: Sequence[batch_pb2.RecordHeaders], count: int) -> dict[int
 
 
 def _check_positions(positions: Sequence[int], count: int, name: str) -> None:
-    positions = positions[:]  # a list: protobuf hands out single items slowly
+    positions = positions[:]  # copy to a list: indexing a protobuf field is slow
     rises = all(map(lt, positions, positions[1:]))
     if not rises or (positions and not 0 <= positions[0] <= positions[-1] < count):
         raise BadBatch(f"{name}: expected increasing positions below {count}")

@@ -15,7 +15,7 @@ _ORIGIN_BYTES: Final = 8
 
 
 def origin_of(state: bytes) -> bytes:
-    """Return the origin of a cluster that is restored from this state."""
+    """Return the origin of a cluster that is restored from this snapshot."""
     return blake2b(state, digest_size=_ORIGIN_BYTES).digest()
 
 
@@ -25,5 +25,8 @@ def birth_id_of(origin: bytes, first_membership: bytes) -> bytes:
 
 
 def may_be_same(one: bytes, other: bytes) -> bool:
-    """Say whether two nodes can be of one cluster. Each is a birth id, an origin, or empty."""
+    """Return whether two nodes may belong to one cluster.
+
+    Each argument is a birth id, an origin, or empty.
+    """
     return one.startswith(other) or other.startswith(one)

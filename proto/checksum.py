@@ -1,4 +1,4 @@
-"""crc32c, the checksum of every format of ours, and its mask.
+"""The crc32c checksum that all of quorumlog's formats use, and its masked form.
 
 crc32c finds every burst of up to 32 bits and every error of up to three bits in stored data, and the
 processor computes it: 64 KiB take 3 us. It guards against accidents, not against an adversary.
@@ -23,25 +23,25 @@ crc32c_of_bytes: Callable[[bytes], int] = google_crc32c.value
 
 
 def crc32c(data: Buffer, crc: int = 0) -> int:
-    """Return the crc32c of `data`, going on from `crc`, the crc32c of the data before it.
+    """Return the crc32c of `data`, continuing from `crc`, the checksum of the preceding data.
 
-    The extension takes nothing but bytes; anything else is copied (2 us for 64 KiB).
+    The C extension accepts only bytes, so other buffers are copied (2 us for 64 KiB).
     """
     if type(data) is not bytes:
         data = bytes(data)
-    # Without the test, a fresh sum would cost the slower of the two calls.
+    # `extend` is the slower call, so avoid it for a new checksum.
     return int(google_crc32c.extend(crc, data) if crc else google_crc32c.value(data))
 
 
 def masked(crc: int) -> int:
-    """Return `crc` so changed that the sum of zeros is not zero, nor that of a text which holds its own sum.
+    """Mask a crc, so that it is safe for all-zero data and for data that embeds its own checksum.
 
-    A header of nothing but zeros (a preallocated, never written page) must not be valid, and the
-    crc32c of zeros under an initial value of zero would be one.
+    An all-zero header (a preallocated page that was never written) must be invalid. With an initial value of
+    zero, the unmasked crc32c of zeros would make it valid.
     """
     return ((crc >> 15 | crc << 17) + _MASK_DELTA) & _LOW_32_BITS
 
 
 def key_id_of(key: bytes) -> int:
-    """Return the id of an encryption key: a fingerprint of 32 bits, never 0. It is no secret."""
+    """Return the id of an encryption key: a non-zero 32-bit fingerprint that is not secret."""
     return int.from_bytes(blake2b(b"quorumlog key id", key=key, digest_size=4).digest(), "big") or 1

@@ -17,7 +17,7 @@ class Child(NamedTuple):
 
 
 def python_child(module: str, *arguments: str) -> Child:
-    """Return how to run `module` with this interpreter and its packages.
+    """Return the command that runs `module` with this interpreter and its packages.
 
     The child imports nothing from the working directory (`-P`), where a user's `secrets.py` would replace the
     standard library's. It does find packages that this program added to `sys.path`, as pex and Bazel do.

@@ -1,4 +1,4 @@
-"""The codecs of batch bodies. Their packages come with an extra: each is imported at its first use."""
+"""Compression codecs for batch bodies. Their packages are optional, and are imported on first use."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def load_codec(codec: int) -> None:
 
 
 def compress(codec: int, body: bytes) -> bytes:
-    """Return the body under a codec that compresses. Raises MissingExtra."""
+    """Compress a body with a codec. Raises MissingExtra."""
     if codec == batch_pb2.CODEC_LZ4:
         packed: bytes = lz4_frame().compress(body)
     else:
@@ -31,7 +31,7 @@ def compress(codec: int, body: bytes) -> bytes:
 
 
 def decompress(codec: int, body: bytes, limit: int) -> bytes:
-    """Return at most `limit` bytes, whatever the frame claims: a bomb is a BadBody. Raises MissingExtra."""
+    """Decompress a body. Raises BadBody if it exceeds `limit` bytes, or MissingExtra."""
     return _decompress_lz4(body, limit) if codec == batch_pb2.CODEC_LZ4 else _decompress_zstd(body, limit)
 
 
@@ -49,7 +49,7 @@ def _decompress_lz4(body: bytes, limit: int) -> bytes:
 def _decompress_zstd(body: bytes, limit: int) -> bytes:
     zstandard = zstandard_module()
     try:
-        # The library ignores max_output_size if the frame states a size: look at that first.
+        # The library ignores max_output_size if the frame declares a size, so check that size first.
         size: int = zstandard.frame_content_size(body)
         if not 0 <= size <= limit:
             raise BadBody(

@@ -14,7 +14,7 @@ GROUP_HEADER: Final = PREFIX + "group"
 TOPIC_HEADER: Final = PREFIX + "topic"
 PARTITION_HEADER: Final = PREFIX + "partition"
 OFFSET_HEADER: Final = PREFIX + "offset"
-UNREAD_HEADER: Final = PREFIX + "unread"  # only if the letter lacks the record's content: why it does
+UNREAD_HEADER: Final = PREFIX + "unread"  # set only if the record's content is missing; gives the reason
 
 # process() writes these headers under a second name as well, which released programs read.
 OLD_NAMES: Final = {
@@ -28,7 +28,7 @@ OLD_NAMES: Final = {
 def dead_letter_headers(
     *, group: str, topic: str, partition: int, offset: int, attempts: int, reason: str
 ) -> tuple[tuple[str, bytes], ...]:
-    """Return the headers for a record that a group has given up after so many attempts."""
+    """Return the headers for a record that a group dead-letters after `attempts` attempts."""
     values = {
         REASON_HEADER: reason,
         ATTEMPTS_HEADER: attempts,

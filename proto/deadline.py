@@ -16,19 +16,19 @@ class Deadline:
 
     @classmethod
     def after(cls, seconds: float, clock: Callable[[], float] = time.monotonic) -> Deadline:
-        """Return the moment in so many seconds."""
+        """Return a deadline that expires in `seconds`."""
         return cls(clock() + seconds, clock)
 
     @property
     def left_s(self) -> float:
-        """Seconds until then; never negative."""
+        """The remaining time in seconds, never negative."""
         return max(0.0, self.at_s - self.clock())
 
     @property
     def is_over(self) -> bool:
-        """True from that moment on."""
+        """Whether the deadline has passed."""
         return self.clock() >= self.at_s
 
     def within(self, seconds: float) -> float:
-        """Return the seconds that one attempt gets: at most these, and never more than are left."""
+        """Return the timeout for one attempt: `seconds`, capped at the remaining time."""
         return min(seconds, self.left_s)

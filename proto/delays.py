@@ -16,8 +16,8 @@ LANES: Final = 17
 PARTITIONS: Final = LANES + 1
 READY: Final = 0
 PREFIX: Final = "_later."
-TOPIC_HEADER: Final = "quorumlog-topic"  # that the job was sent to
-EXPIRES_HEADER: Final = "quorumlog-expires"  # milliseconds since 1970: no one has to do it after that
+TOPIC_HEADER: Final = "quorumlog-topic"  # the topic that the job was sent to
+EXPIRES_HEADER: Final = "quorumlog-expires"  # milliseconds since 1970; the job expires at that time
 
 
 def topic_of(group_id: int) -> str:
@@ -26,7 +26,7 @@ def topic_of(group_id: int) -> str:
 
 
 def lane_of(wait_ms: int) -> int:
-    """Return the partition for a job that has to wait so long."""
+    """Return the partition (lane) of the hidden topic for a job that is due in `wait_ms`."""
     return READY if wait_ms <= 0 else min(max(wait_ms // 1000, 1).bit_length(), LANES)
 
 

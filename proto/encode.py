@@ -20,7 +20,7 @@ _TIMEOUT_TAG = b"\x10"  # field 2 of a ProduceRequest, varint
 _CORRELATION_TAG = b"\x18"  # field 3 of a ProduceRequest, varint
 _HEADER_TAG = b"\x1a"  # field 3 of a TopicBatch, length-delimited
 _BODY_TAG = b"\x22"  # field 4, length-delimited
-TRACES_TAG: Final = b"\x7a"  # field 15, length-delimited: how a ProduceRequest begins that has traces
+TRACES_TAG: Final = b"\x7a"  # field 15, length-delimited; first in a ProduceRequest that has traces
 
 _VARINT_BITS = 64
 _SMALL: Final = {value: bytes((value,)) for value in range(0x80)}
@@ -31,7 +31,7 @@ Pieces: TypeAlias = tuple[bytes, ...]
 def topic_batch(
     topic: str, partition: int, header: BatchHeader, body: bytes, expected_end: int | None = None
 ) -> Pieces:
-    """Return a batch of a ProduceRequest in pieces."""
+    """Encode one batch of a ProduceRequest as a list of byte strings."""
     packed = header.SerializeToString()  # as an argument of TopicBatch it would be copied first
     head = b"".join((_addressed(topic, partition), _HEADER_TAG, varint(len(packed)), packed))
     if expected_end is not None:
@@ -47,7 +47,7 @@ def _addressed(topic: str, partition: int) -> bytes:
 def produce_request(
     batches: Iterable[bytes], correlation: int, timeout_ms: int, traces: Sequence[BatchTrace] = ()
 ) -> bytes:
-    """Return the request for the pieces of its batches."""
+    """Encode a ProduceRequest from batches that `topic_batch` has encoded."""
     first = ProduceRequest(traces=traces).SerializeToString() if traces else b""
     return b"".join(
         (first, *batches, _TIMEOUT_TAG, varint(timeout_ms), _CORRELATION_TAG, varint(correlation))
@@ -72,7 +72,7 @@ def _batch(head: bytes, body: bytes) -> Pieces:
 
 
 def varint(value: int) -> bytes:
-    """Return an unsigned number as a varint: seven bits a byte, the lowest first."""
+    """Encode an unsigned integer as a varint: seven bits per byte, least significant first."""
     if value < 0x4000:  # most sizes
         return _SMALL[value] if value < 0x80 else bytes((value & 0x7F | 0x80, value >> 7))
     out = bytearray()

@@ -62,7 +62,7 @@ def _before_batch(topic_id: int, partition: int, size: int) -> bytes:
 def entry_parts(
     time_ms: int, feature_level: int, fragments: Sequence[bytes], bodies: Sequence[bytes]
 ) -> list[bytes]:
-    """Return the payload in pieces; the first is its size field and the whole header."""
+    """Return an entry's payload as a list of parts. The first holds the size field and the whole header."""
     prefix = entry_pb2.EntryHeader(time_ms=time_ms, feature_level=feature_level).SerializeToString()
     size = len(prefix) + sum(map(len, fragments))
     return [b"".join((_SIZE.pack(size), prefix, *fragments)), *bodies]

@@ -1,4 +1,4 @@
-"""Why a call failed, as bytes beside its gRPC status, for any client that knows google.rpc.ErrorInfo."""
+"""Encodes the reason for a failed gRPC call as a standard google.rpc.ErrorInfo."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def pack(code: int, message: str, reason: str, metadata: Mapping[str, str]) -> b
 
 
 def unpack(details: bytes) -> tuple[ErrorStatus, ErrorInfo] | None:
-    """Return the status and why a node gave it. None: the bytes are of another server, or damaged."""
+    """Decode the status and its ErrorInfo. Return None if the bytes are malformed or not from quorumlog."""
     try:
         status = ErrorStatus.FromString(details)
         for detail in status.details:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from importlib.util import find_spec
 
-# The modules that each extra brings; if two bring one, the first is named.
+# The modules that each extra installs. If two extras install a module, errors name the first.
 EXTRAS = {
     "compression": ("cramjam", "lz4", "zstandard"),
     "cli": ("rich", "yaml"),
@@ -34,14 +34,17 @@ class MissingExtra(ImportError):
 
 
 def require(extra: str, purpose: str, *modules: str) -> None:
-    """Raise MissingExtra unless these modules of an extra, or all, are installed. Imports nothing."""
+    """Raise MissingExtra unless the given modules of an extra (default: all) are installed.
+
+    Imports nothing.
+    """
     missing = [module for module in modules or EXTRAS[extra] if find_spec(module) is None]
     if missing:
         raise _missing(extra, purpose, missing)
 
 
 def missing_extra(error: ImportError) -> MissingExtra | None:
-    """Return the error for a failed import; None: no extra brings the module."""
+    """Return the MissingExtra for a failed import, or None if no extra installs the module."""
     if isinstance(error, MissingExtra):
         return error
     module = (error.name or "").partition(".")[0]

@@ -35,25 +35,25 @@ class BadIdentity(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The node or client that a certificate names; `roles` are those that it names itself."""
+    """The node or client that a certificate names. `roles` are the roles listed in the certificate."""
 
     name: str
     is_node: bool = False
     roles: frozenset[str] = frozenset()
-    user_version: int = 0  # of the user that has signed in with a password; 0: there is a certificate
+    user_version: int = 0  # version of the user who signed in with a password; 0 for a certificate
 
     def __str__(self) -> str:
         return f"node {self.name}" if self.is_node else self.name
 
 
 AUDIT_TOPIC: Final = "_audit"
-# Nodes write that topic under this identity. No certificate and no user can have its role.
+# Nodes write the audit topic under this identity. No certificate or user can have its role.
 AUDIT: Final = "audit"
 AUDITOR: Final = Identity("the audit log", roles=frozenset((AUDIT,)))
 
 
 def is_name(text: str) -> bool:
-    """Whether `text` can name a cluster, a node or a client."""
+    """Return whether `text` can name a cluster, a node or a client."""
     return _NAME.fullmatch(text) is not None
 
 
@@ -84,7 +84,7 @@ def identify(cluster: str, uris: Iterable[str], common_name: str | None = None) 
     name = uris[0] if uris else common_name
     if not name:
         raise BadIdentity("the certificate has neither a URI nor a common name")
-    # It goes into logs and tables as it is.
+    # The name appears unescaped in logs and tables.
     if not name.isprintable() or len(name) > _FOREIGN_NAME_LENGTH_MAX:
         raise BadIdentity("the certificate's name is not printable, or too long")
     return Identity(name)

@@ -31,7 +31,7 @@ from typing import Any, Protocol, TypeVar
 
 class _HasCheck(Protocol):
     def _check(self) -> None:
-        """Assert the invariants. It changes nothing, and calls no public method that does."""
+        """Assert the invariants. This must not change the object."""
 
 
 T = TypeVar("T", bound=_HasCheck)

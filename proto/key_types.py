@@ -7,7 +7,7 @@ import re
 from contextlib import suppress
 from typing import Final
 
-# By their object identifiers in DER. A client has no library that parses keys.
+# Key types by DER object identifier, because a client has no library that parses keys.
 _UNUSABLE: Final = {
     bytes.fromhex("06032b6570"): "Ed25519",
     bytes.fromhex("06032b6571"): "Ed448",
@@ -17,7 +17,7 @@ _KEY: Final = re.compile(rb"PRIVATE KEY-----(.*?)-----END", re.DOTALL)
 
 
 def why_unusable(pem: bytes) -> str:
-    """Return why gRPC cannot use the private key in a PEM file; empty: nothing is known against it."""
+    """Return why gRPC cannot use the private key in a PEM file, or "" if no problem is known."""
     with suppress(binascii.Error):
         der = binascii.a2b_base64(found[1]) if (found := _KEY.search(pem)) else b""
         for identifier, name in _UNUSABLE.items():

@@ -37,7 +37,7 @@ class Reason(StrEnum):
     status: int
 
     def __new__(cls, word: str, status: int = Status.INTERNAL) -> Reason:
-        """Make a member; Reason("BUSY") looks one up."""
+        """Create a member. Reason("BUSY") looks one up."""
         member = str.__new__(cls, word)
         member._value_ = word
         member.status = status
@@ -45,7 +45,7 @@ class Reason(StrEnum):
 
     @classmethod
     def said(cls, word: str, status: int) -> Reason:
-        """Return the reason that another node gives. A word that only newer nodes know keeps its status."""
+        """Return the Reason for a code that another node sent. An unknown, newer code keeps its status."""
         known = cls.__members__.get(word)
         if known is not None:
             return known

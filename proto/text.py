@@ -1,4 +1,4 @@
-"""Text as editors and spreadsheets save it. Everything that reads a user's text file decodes it here.
+"""Decodes users' text files, in the encodings that editors and spreadsheets write.
 
 A byte order mark (BOM) is dropped, and selects UTF-16 or UTF-32; without one, the text is UTF-8.
 """
@@ -21,7 +21,7 @@ _MARKS: Final = {
 }
 FILE_BYTES_MAX: Final = 16 << 20  # of a file that is read whole: settings, keys, offsets
 _DEPTH_MAX: Final = 32  # our files need 4 levels
-# tomllib takes quadratic time for the parts of a dotted key. No host name has as many.
+# tomllib takes time quadratic in the parts of a dotted key. No host name has this many parts.
 _DEEP_KEY: Final = r"""(?:\.[ \t]*(?:[\w-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*')[ \t]*){128}"""
 
 
@@ -33,14 +33,14 @@ class TextStream:
     """Converts the chunks of one file to UTF-8 without a BOM. All other bytes stay, valid or not."""
 
     def __init__(self, *, crlf: bool = True) -> None:
-        """`crlf`: also convert CRLF to LF."""
+        """If `crlf` is set, also convert CRLF to LF."""
         self._crlf = crlf
         self._start: bytes | None = b""  # the first bytes, while they may be part of a BOM
         self._decoder: codecs.IncrementalDecoder | None = None
         self._held = b""  # a CR at the end of a chunk
 
     def feed(self, chunk: bytes, *, final: bool = False) -> bytes:
-        """Add a chunk; return the text that is certain now. Raises BadText."""
+        """Add a chunk and return the text that can be converted so far. Raises BadText."""
         if self._start is not None:
             chunk = self._without_mark(self._start + chunk, final)
         if self._decoder is not None:
@@ -78,13 +78,13 @@ def read_whole(file: IO[bytes]) -> bytes:
 
 
 def read_path(path: str | os.PathLike[str]) -> bytes:
-    """Open a file, and return what read_whole() does. Raises OSError."""
+    """Read a small file by its path, like read_whole(). Raises OSError."""
     with open(path, "rb") as file:
         return read_whole(file)
 
 
 def utf8_of(content: bytes) -> bytes:
-    """Return a whole file as TextStream converts it. Raises BadText."""
+    """Convert a whole file to UTF-8 without a BOM. Raises BadText."""
     return TextStream().feed(content, final=True)
 
 

@@ -53,7 +53,7 @@ class Token(bytes):
 
     @classmethod
     def of_index(cls, raft_index: int) -> Self:
-        """Return the token for a plain Raft index, the deprecated form of a position. It names no cluster."""
+        """Return the token for a plain Raft index (a deprecated form). The token names no cluster."""
         return cls.of(b"", {0: raft_index}) if raft_index else cls()
 
     @classmethod
@@ -121,13 +121,13 @@ class Token(bytes):
         return Token.of(self.birth_id or theirs.birth_id, indexes)
 
     def covers(self, other: bytes) -> bool:
-        """Does a state that this token stands for include that of the other? Raises BadToken."""
+        """Return whether this token is at or after `other` in every Raft group. Raises BadToken."""
         return self.merged(other) == self
 
     def _newer(self, other: Token) -> Token | None:
-        """Return the later of two tokens for the same Raft group alone, as most are; None: look into them.
+        """Return the later of two tokens if both cover only the same Raft group (the common case), else None.
 
-        Varints of the same length compare as their bytes do, the last one first.
+        Varints of equal length are compared bytewise, last byte first.
         """
         head = _HEAD_BYTES + 1  # with the number of the group
         if len(self) != len(other) or len(self) <= head or self[:head] != other[:head]:

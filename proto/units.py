@@ -13,7 +13,7 @@ DURATION: Final = "a duration such as 500ms, 90s, 1h30m or 7 days"
 SIZE: Final = "a size such as 64MiB or 1.5GB, or a whole number of bytes"
 
 _DAY_US: Final = 86_400_000_000
-_DAYS_MAX: Final = 999_999_999  # of a timedelta; in milliseconds it fits the wire, too
+_DAYS_MAX: Final = 999_999_999  # the limit of a timedelta; in milliseconds it also fits the protocol
 _BYTES_MAX: Final = (1 << 63) - 1
 _LENGTH_MAX: Final = 100  # int() is slow with thousands of digits
 

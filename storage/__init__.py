@@ -73,7 +73,7 @@ Left out on purpose
 -------------------
 - Memory maps for the frames: an I/O error under a map kills the process, and mapped data counts as memory.
 - Syncing the index: it holds nothing that the log does not. It is verified, and rebuilt if necessary.
-- Fetching: the log fences and reports corrupt files; the layers above get a copy of the sealed file.
+- Fetching: the log quarantines and reports corrupt files; the layers above get a copy of the sealed file.
 - When to sync (`always`, `interval`, `os`): raft decides; the log only says which entries are durable.
 - Rewriting segments: the cleaner moves records to archive/.
 - Encrypting frames: keyring.py encrypts the bodies of batches, so the log itself needs no key.

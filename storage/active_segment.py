@@ -38,12 +38,12 @@ class ActiveSegment(Segment):
     ) -> None:
         super().__init__(directory, header, store, index)
         self.watermark = watermark
-        self.predecessor: ActiveSegment | None = None  # until it says on disk that this one follows
+        self.predecessor: ActiveSegment | None = None  # kept until it is durably marked FOLLOWED
         self.last_term = last_term
         self.last_chain = last_chain
 
     def check(self, frames: Sequence[Frame]) -> None:
-        """Assert that `frames` continue the log: the caller has made or checked them."""
+        """Assert that `frames` continue the log. The caller must have built or verified them."""
         index, term, chain = self.index.base + self.index.count, self.last_term, self.last_chain
         for frame in frames:
             try:
@@ -72,14 +72,14 @@ class ActiveSegment(Segment):
         self.last_chain = frames[-1].chain
 
     def needs(self, payload_bytes: int, count: int) -> int:
-        """Return the file size that an append of `count` entries with such payloads together needs."""
+        """Return the file size needed to append `count` entries with `payload_bytes` in total."""
         return self.store.end + payload_bytes + count * FRAME_HEADER_BYTES
 
     def cut_after(self, index: int, term: int, chain: int) -> None:
-        """Forget the entries after `index`, of that term and chain: it is here or the one before the first.
+        """Durably truncate the entries after `index`, whose term and chain are given.
 
-        Durable on return. The slots are lowered and synced first: otherwise a power loss between the two
-        would show damage where there is none. Raises SyncFailed or OSError.
+        `index` is in this segment or directly before it. The watermark is lowered and synced first; otherwise
+        a power loss between the two steps would look like corruption. Raises SyncFailed or OSError.
         """
         end = self.end_of(index)
         if end < self.watermark.position:
@@ -97,7 +97,7 @@ class ActiveSegment(Segment):
             raise SyncFailed(f"{self.name}: fdatasync: {error}") from error
 
     def announce(self) -> None:
-        """Have the segment before say, durably, that this one follows. In any thread. Raises SyncFailed."""
+        """Durably mark the previous segment FOLLOWED. Any thread may call this. Raises SyncFailed."""
         before = self.predecessor
         if before is not None:
             before.watermark.record()
@@ -105,7 +105,7 @@ class ActiveSegment(Segment):
             self.predecessor = None
 
     def finish(self) -> None:
-        """Trim and sync, when the next segment is about to begin. Raises SyncFailed or OSError."""
+        """Trim and sync the segment before the next one begins. Raises SyncFailed or OSError."""
         self.announce()
         self.store.cut(self.store.end)
         self.index.seal(self.last_chain)

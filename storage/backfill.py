@@ -40,9 +40,10 @@ class _LogCopy(Copy):
         self.check = FileCheck(source, log.steps(), log)
 
     def _flush(self) -> None:
-        # A check costs at least what it reads, and overshoots by one piece at most: it stays before the end.
+        # A step costs at least the bytes that it reads, and overshoots its budget by at most one piece, so it
+        # never reads past the received data.
         self.check.step(self.size - PIECE_BYTES - self.check.cost)
-        # This also makes Linux begin to write, without a wait. Only `sync` makes the file durable.
+        # This also makes Linux start writeback without waiting. Only `sync` makes the file durable.
         self.content.forget_cache()
 
 
@@ -54,7 +55,7 @@ class Backfill:
     """
 
     def __init__(self, directory: SegmentDirectory, identity: LogIdentity, first: SegmentHeader) -> None:
-        """`first`: of the segment that the log begins with now."""
+        """`first` is the header of the log's current first segment."""
         self.joins = first.base
         self.headers: list[SegmentHeader] = []  # newest first
         self.sizes: dict[int, int] = {}  # of the log files
@@ -65,7 +66,7 @@ class Backfill:
 
     @property
     def is_whole(self) -> bool:
-        """Can the log begin with the oldest of them?"""
+        """Whether the log can start at the oldest segment received so far."""
         return bool(self.headers) and (self._following.base == 1 or self._following.base in self.snapshots)
 
     @property
@@ -74,7 +75,7 @@ class Backfill:
         return self._following
 
     def begin_copy(self, file: SealedFile) -> Copy:
-        """Return an empty copy of the log or view before `oldest`, or of the state that `oldest` begins with.
+        """Start a copy of the log file or offset index before `oldest`, or of the snapshot at `oldest`.
 
         Raises NoSpace or SyncFailed.
         """
@@ -86,7 +87,7 @@ class Backfill:
         return _LogCopy(self._directory, file, self._identity, neighbours)
 
     def begin_check(self, copy: Copy) -> FileCheck:
-        """Return the check of a copy that is complete, or the rest of that check."""
+        """Return the verification of a complete copy. For a log file, it is already partly done."""
         if isinstance(copy, _LogCopy):
             return copy.check
         file = copy.file
@@ -96,7 +97,10 @@ class Backfill:
         return FileCheck(source, check_offset_index(source, file.base, self._following.base))
 
     def add_segment(self, log: Copy, offset_index: Copy) -> None:
-        """Give a segment's copies their names; both are checked and synced. Raises NoSpace or SyncFailed."""
+        """Rename a segment's verified and synced copies to their final names.
+
+        Raises NoSpace or SyncFailed.
+        """
         page = log.content.pread(SEGMENT_HEADER_BYTES, 0)
         header = SegmentHeader.decode(page, self._identity, log.file.base, log.file.name)
         _place(log)
@@ -106,18 +110,18 @@ class Backfill:
         self._following = header
 
     def add_snapshot(self, snapshot: Copy) -> None:
-        """Do the same for the state that the oldest segment begins with."""
+        """Rename the verified and synced copy of the oldest segment's snapshot to its final name."""
         _place(snapshot)
         self.snapshots.add(snapshot.file.base)
 
     def discard(self) -> None:
-        """Remove the files: the log has gone on without them. In the worker's thread. Raises OSError."""
+        """Delete the files of an abandoned backfill. Call this in the worker thread. Raises OSError."""
         for header in self.headers:
             for suffix in ("state", "view", "log"):
                 self._directory.unlink_if_there(header.base, suffix)
 
     def manifest(self, present: Manifest) -> Manifest:
-        """Return that of the longer log."""
+        """Return the manifest of the log with the backfilled segments included."""
         first = self._following
         return replace(
             present,

@@ -43,14 +43,14 @@ from quorumlog.storage.snapshot import SnapshotHeader
 from quorumlog.storage.stamp import STAMP_BYTES
 
 PIECE_BYTES = 256 * 1024  # read at once
-# The cost of a frame beside its bytes: 10 us of Python take as long as reading so many bytes.
+# The fixed cost of a frame, in bytes: 10 us of Python take as long as reading this much.
 FRAME_COST = 1024
-# A check pauses at the latest after so much: about 3 ms of the interpreter.
+# A check yields after at most this cost, about 3 ms of interpreter time.
 PIECE_COST = 256 * FRAME_COST
 
 Steps: TypeAlias = Iterator[int]  # cost of each step: bytes read, and FRAME_COST for each frame
 
-_SLOT_BYTES = SYNCED_SLOT.size + 4  # with its sum
+_SLOT_BYTES = SYNCED_SLOT.size + 4  # including its checksum
 _STAMP_BYTES = STAMP_BYTES + 4
 
 
@@ -60,14 +60,14 @@ class Neighbours:
 
     base: int
     next_base: int
-    end: tuple[int, int] | None  # term and chain of entry next_base - 1; None: the next one cannot be asked
-    ordinal: int | None  # None: the next one cannot be asked
+    end: tuple[int, int] | None  # term and chain of entry next_base - 1; None if unknown
+    ordinal: int | None  # None if the next segment is unreadable
     previous: tuple[int, int] | None = None  # term and chain of entry base - 1, if the manifest has them
-    previous_base: int | None = None  # None: of the first kept segment nothing says it
+    previous_base: int | None = None  # None for the first retained segment
 
     @property
     def count(self) -> int:
-        """How many entries it holds."""
+        """The number of entries in the segment."""
         return self.next_base - self.base
 
 
@@ -86,11 +86,11 @@ class Source:
             raise self.corrupt(position, f"cannot be read: {error}") from error
 
     def corrupt(self, position: int, reason: str, entry: int | None = None) -> Corrupt:
-        """Return the error for a place in the file."""
+        """Return a Corrupt error for a position in the file."""
         return Corrupt(self.name, position, entry, reason)
 
     def require(self, holds: bool, position: int, reason: str) -> None:
-        """Raise Corrupt unless it holds."""
+        """Raise Corrupt unless the condition holds."""
         if not holds:
             raise self.corrupt(position, reason)
 
@@ -125,22 +125,22 @@ class LogCheck:
         self._with_index = with_index
         self._data = b""  # read and not checked yet, from `_offset` on
         self._offset = 0
-        self._position = 0  # in the file, behind `_data`
+        self._position = 0  # the file position after `_data`
         self._cost = 0  # since the last yield
 
     @property
     def index_header(self) -> bytes:
-        """The header of the index file that belongs to it."""
+        """The expected header of the segment's index file."""
         return Index.encode_header(self.neighbours.base, self.chain, self.count, self.slots_crc)
 
     @property
     def index_bytes(self) -> bytes:
-        """The index file that belongs to it."""
+        """The expected content of the segment's index file."""
         assert self._with_index
         return self.index_header + bytes(self._slots)
 
     def steps(self) -> Steps:
-        """Check the file. Raises Corrupt, or CannotOpen of a file of another log or version."""
+        """Verify the file. Raises Corrupt, or CannotOpen if it belongs to another log or version."""
         header = self._check_page()
         yield SEGMENT_HEADER_BYTES
         self.chain, term = header.previous_chain, header.previous_term
@@ -281,7 +281,7 @@ class FileCheck:
         return self.log.verified if self.log is not None else 0
 
     def step(self, budget: int) -> int:
-        """Go on for about so much, or to the end; return the cost. Raises Corrupt."""
+        """Continue for about `budget`, or to the end, and return the actual cost. Raises Corrupt."""
         spent = 0
         try:
             while spent < budget and not self.is_done:
@@ -289,7 +289,7 @@ class FileCheck:
                 self.is_done = cost is None
                 spent += cost or 0
         except CannotOpen as error:
-            # Whole, but of another cluster or version: a file of another log stands here.
+            # The file is intact, but belongs to another cluster or version.
             raise self._source.corrupt(0, str(error)) from error
         self.cost += spent
         return spent
@@ -303,7 +303,7 @@ def without_slots(page: bytes) -> bytes:
 
 
 def check_index(source: Source, log: LogCheck) -> Steps:
-    """Compare an index with the log file that has passed `log`. Raises Corrupt."""
+    """Compare an index file with the results of its log file's check. Raises Corrupt."""
     header = log.index_header
     found = source.read(0, INDEX_HEADER_BYTES)
     source.require(found == header, 0, "header: does not match the log file")
@@ -314,7 +314,7 @@ def check_index(source: Source, log: LogCheck) -> Steps:
 
 
 def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
-    """Check a view: of that segment, every byte covered by a sum, the parts without gaps. Raises Corrupt."""
+    """Verify an offset index: its segment, its checksums, and that its parts have no gaps. Raises Corrupt."""
     size = source.file.size()
     header = OffsetIndexHeader.decode(source.read(0, OFFSET_INDEX_HEADER_BYTES), size, source.name)
     found = header.base, header.next_base
@@ -334,7 +334,7 @@ def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
 
 
 def check_snapshot(source: Source, base: int) -> Steps:
-    """Check a state as of `base - 1`. Raises Corrupt."""
+    """Verify the snapshot as of entry `base - 1`. Raises Corrupt."""
     header = SnapshotHeader.decode(source.read(0, SNAPSHOT_HEADER_BYTES), base, source.name)
     yield SNAPSHOT_HEADER_BYTES
     size, expected = source.file.size(), SNAPSHOT_HEADER_BYTES + header.size

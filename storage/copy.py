@@ -18,7 +18,7 @@ class Copy:
     """A copy in progress. Any one thread may `write`, `sync` and `discard`; only the log's may `rename`."""
 
     def __init__(self, directory: SegmentDirectory, file: SealedFile) -> None:
-        """Begin an empty one, in place of an earlier attempt's. Raises NoSpace or SyncFailed."""
+        """Start an empty copy, replacing any earlier attempt. Raises NoSpace or SyncFailed."""
         self.file = file
         self.size = self._flushed = 0
         self._directory = directory
@@ -46,14 +46,14 @@ class Copy:
     def sync(self) -> None:
         """Make the bytes durable. Raises SyncFailed."""
         try:
-            if self.file.suffix == "log":  # it says which file it is a copy of
+            if self.file.suffix == "log":  # replace the stamp, which identifies the source file
                 write_stamp(self.content, self.file.base, self.content.stamp())
             self.content.fsync()
         except OSError as error:
             raise SyncFailed(f"{self._path.name}: fsync: {error}") from error
 
     def rename(self) -> None:
-        """Give it the name, durably. Raises OSError with nothing changed, or SyncFailed."""
+        """Durably rename the copy to its final name. Raises OSError with nothing changed, or SyncFailed."""
         self._directory.files.rename(self._path, self._directory.file(self.file.base, self.file.suffix))
         try:
             self._directory.sync()
@@ -61,7 +61,7 @@ class Copy:
             raise SyncFailed(f"{self.file.name}: fsync of its directory: {error}") from error
 
     def discard(self) -> None:
-        """Remove it. Raises SyncFailed."""
+        """Delete the copy. Raises SyncFailed."""
         try:
             self._directory.files.unlink(self._path)
         except FileNotFoundError:

@@ -22,43 +22,43 @@ class DerivedFiles:
 
     def __init__(self, directory: SegmentDirectory, offset_indexes: set[int], snapshots: set[int]) -> None:
         self._directory = directory
-        self._offset_indexes = set(offset_indexes)  # bases; any thread asks whether one is in it
+        self._offset_indexes = set(offset_indexes)  # bases; any thread may test membership
         self._snapshots = set(snapshots)
         self._newest_snapshot = max(snapshots, default=0)
-        self._lock = Lock()  # held to change them, and to walk over them: one thread seals, another drops
+        self._lock = Lock()  # guards changes and iteration: one thread seals while another deletes
 
     def has_offset_index(self, base: int) -> bool:
-        """Whether segment `base` has a view."""
+        """Return whether segment `base` has an offset index."""
         return base in self._offset_indexes
 
     def has_snapshot(self, base: int) -> bool:
-        """Whether there is the state as of `base - 1`."""
+        """Return whether the snapshot as of entry `base - 1` exists."""
         return base in self._snapshots
 
     @property
     def newest_snapshot(self) -> int:
-        """Base of the newest state; 0: there is none."""
+        """The base of the newest snapshot, or 0 if there is none."""
         return self._newest_snapshot
 
     def write_offset_index(self, base: int, data: bytes) -> None:
-        """Write a view, durably. Raises NoSpace or SyncFailed."""
+        """Durably write an offset index. Raises NoSpace or SyncFailed."""
         self._replace(base, "view", data)
         with self._lock:
             self._offset_indexes.add(base)
 
     def write_snapshot(self, base: int, snapshot: bytes) -> None:
-        """Write the state as of `base - 1`, durably. Raises NoSpace or SyncFailed."""
+        """Durably write the snapshot as of entry `base - 1`. Raises NoSpace or SyncFailed."""
         self._replace(base, "state", encode_snapshot(base, snapshot))
         self.add_snapshot(base)
 
     def add_snapshot(self, base: int) -> None:
-        """The state as of `base - 1` is on disk now."""
+        """Record that the snapshot as of entry `base - 1` is on disk."""
         with self._lock:
             self._snapshots.add(base)
             self._newest_snapshot = max(self._newest_snapshot, base)
 
     def joined(self, offset_indexes: Iterable[int], snapshots: Iterable[int]) -> None:
-        """Older segments have joined the log, with these files."""
+        """Register the files of backfilled segments."""
         with self._lock:
             self._offset_indexes.update(offset_indexes)
             self._snapshots.update(snapshots)
@@ -72,7 +72,7 @@ class DerivedFiles:
             raise SyncFailed(f"{suffix} of segment {base}: {error}") from error
 
     def open_offset_index(self, base: int, report: Callable[[Corrupt], None]) -> SealedOffsetIndex:
-        """Map a view; damage that is met in it later is reported. Raises Corrupt."""
+        """Map an offset index. Corruption found in it later goes to `report`. Raises Corrupt."""
         path = self._directory.file(base, "view")
         try:
             with opening_to_read(path.name):
@@ -84,13 +84,13 @@ class DerivedFiles:
         return SealedOffsetIndex(data, path.name, report, (file, 0))
 
     def usable_snapshots(self, bases: tuple[int, ...]) -> list[int]:
-        """Return the bases of the states that lack no view of the segments before them, newest first."""
+        """Return the bases of the snapshots whose earlier segments all have offset indexes, newest first."""
         last = self.last_usable(bases)
         with self._lock:
             return sorted((base for base in self._snapshots if base <= last), reverse=True)
 
     def last_usable(self, bases: tuple[int, ...]) -> int:
-        """Return the last base whose state would lack no view of the segments before it."""
+        """Return the last base whose earlier segments all have offset indexes."""
         base = 0
         for base in bases:
             if base not in self._offset_indexes:
@@ -98,13 +98,13 @@ class DerivedFiles:
         return base
 
     def read_snapshot(self, base: int) -> bytes:
-        """Return the state as of `base - 1`. Raises Corrupt."""
+        """Return the snapshot as of entry `base - 1`. Raises Corrupt."""
         path = self._directory.file(base, "state")
         file = self._directory.files.open(path, writable=False)
         return decode_snapshot(file.pread(file.size(), 0), base, path.name)
 
     def open_snapshot(self, base: int) -> SnapshotFile:
-        """Open the state as of `base - 1`. Raises Corrupt."""
+        """Open the snapshot as of entry `base - 1`. Raises Corrupt."""
         path = self._directory.file(base, "state")
         try:
             with opening_to_read(path.name):
@@ -113,7 +113,7 @@ class DerivedFiles:
             raise Corrupt(path.name, 0, None, "the file is missing") from error
 
     def forget(self, base: int) -> None:
-        """The files of segment `base` are gone."""
+        """Unregister the deleted files of segment `base`."""
         with self._lock:
             self._offset_indexes.discard(base)
             self._snapshots.discard(base)

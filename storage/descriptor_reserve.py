@@ -52,7 +52,7 @@ class _Reserve:
                 self._spares.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
 
     def run(self, opening: Callable[[], _Result]) -> _Result:
-        """Return the result of a call that needs a descriptor, spending spares until it gets one."""
+        """Call `opening`, closing spare descriptors until it succeeds, and return its result."""
         self.refill()
         while True:
             try:
@@ -83,7 +83,7 @@ class _ReservedFile(OsFile):
             self._reserve.refill()
 
     def map(self, size: int) -> memoryview:
-        """See File. A map has a descriptor of its own."""
+        """Map the file. A map needs a descriptor of its own."""
         return self._reserve.run(partial(super().map, size))
 
     def is_same_as(self, path: Path) -> bool:
@@ -99,11 +99,9 @@ class ReservedFiles(OsFiles):
         self._directories: dict[Path, _ReservedFile] = {}  # a node has four
 
     def cache_limit(self, usual: int) -> int:
-        """See FileSystem."""
         return min(usual, 2) if self._reserve.is_in_use else usual
 
     def release(self) -> None:
-        """See FileSystem."""
         self._reserve.close()
         self._directories.clear()
 
@@ -111,17 +109,14 @@ class ReservedFiles(OsFiles):
         return self._reserve.run(partial(_ReservedFile, path, flags, self._reserve))
 
     def list(self, path: Path) -> list[DirectoryEntry]:
-        """See FileSystem."""
         self._directory(path)  # a log lists its directories when it opens
         return self._reserve.run(partial(super().list, path))
 
     def make_directory(self, path: Path) -> None:
-        """See FileSystem."""
         super().make_directory(path)
         self._directory(path)
 
     def sync_directory(self, path: Path) -> None:
-        """See FileSystem."""
         self._directory(path).fsync()
 
     def _directory(self, path: Path) -> File:

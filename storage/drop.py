@@ -32,7 +32,7 @@ class Drop:
         self._derived = derived
 
     def record(self) -> None:
-        """Move the start, durably, in any thread. Raises NoSpace with nothing changed, or SyncFailed."""
+        """Durably advance the log start. Thread-safe. Raises NoSpace with nothing changed, or SyncFailed."""
         try:
             write_manifest(self._directory, self._identity, self.manifest)
         except OSError as error:
@@ -41,7 +41,10 @@ class Drop:
             raise SyncFailed(f"manifest: {error}") from error
 
     def remove(self) -> None:
-        """Unlink the files, in the thread that seals. Readers no longer look for them. Raises SyncFailed."""
+        """Unlink the files once readers no longer use them.
+
+        Call this in the sealing thread. Raises SyncFailed.
+        """
         try:
             for base in self.bases:
                 for suffix in ("log", "index", "view", "state"):

@@ -1,4 +1,4 @@
-"""Errors of storage, by what the caller can do.
+"""Storage errors, grouped by what the caller can do about them.
 
     StorageError
       NoSpace          the disk is full or no file can be opened; nothing was changed: retry later
@@ -6,9 +6,9 @@
       NotHere          an archive file has not yet been copied from another node
       KeyMissing       a batch needs an encryption key that is not here
       NotAuthentic     an encrypted batch was altered, checksums included
-      Corrupt          a checksum or a structure is wrong; the file is fenced: fetch it from a peer
-        SnapshotLost        the log begins later than entry 1, and no snapshot covers the earlier entries
-        Unreadable       the file cannot be opened now; it is not fenced: retry later
+      Corrupt          a checksum or a structure is wrong; the file is quarantined: fetch it from a peer
+        SnapshotLost     the log begins later than entry 1, and no snapshot covers the earlier entries
+        Unreadable       the file cannot be opened now; it is not quarantined: retry later
       SyncFailed       the content of the disk is unknown: end the process, never retry
         DirectoryGone    the log's directory was deleted or moved: writes would be lost
       CannotOpen       this log cannot use the directory; nothing was changed
@@ -51,8 +51,8 @@ class Corrupt(StorageError):
         where = f"{file}, position {position}" + ("" if entry is None else f", entry {entry}")
         super().__init__(f"{where}: {reason}")
         self.file = file  # its name, without directories
-        self.position = position  # in bytes, of the beginning of the damage
-        self.entry = entry  # raft index, if the damage is in an entry
+        self.position = position  # byte position where the corruption begins
+        self.entry = entry  # raft index, if the corruption is in an entry
         self.reason = reason  # field, expected, actual
 
 

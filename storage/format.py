@@ -1,8 +1,8 @@
-"""Every byte that storage puts on disk, drawn; docs/storage-format.md has the same drawings and an example.
+"""Diagrams of all on-disk formats. docs/storage-format.md has the same diagrams and an example.
 
 All numbers are little-endian. `crc` is crc32c; `masked` is checksum.masked of it, so that zeros are never
 valid. Every file but a log's frames begins with eight bytes of magic and a u16 version. Positions count
-from the start of the file. Limits and sizes stand here and nowhere else, each with its reason.
+from the start of the file. This module defines all limits and sizes, each with its reason.
 
 Directory of a group:
 
@@ -121,8 +121,8 @@ segment is active; a sealed one ends with its last frame.
     | QLOGSTA|  1  |     |       |               |               | state | 0..36 |
     +--------+-----+-----+-------+---------------+---------------+-------+-------+
 
-archive/<sum>.data: header (36 bytes), bodies, their view, footer. It holds older records of one topic, which
-are no longer read from the log. <sum> is the blake2b-8 of the whole file, as a number of 20 digits.
+archive/<sum>.data: header (36 bytes), bodies, offset index, footer. It holds older records of one topic,
+which are no longer read from the log. <sum> is the blake2b-8 of the whole file, as a number of 20 digits.
 
      0        8     10    12      16              24              32      36
     +--------+-----+-----+-------+---------------+---------------+-------+
@@ -131,12 +131,12 @@ are no longer read from the log. <sum> is the blake2b-8 of the whole file, as a 
     +--------+-----+-----+-------+---------------+---------------+-------+
       replaces  raft index of the entry that names the files which this one replaces; 0 if none
 
-    The view after the bodies has flag 2, which means that offsets may be missing. It has no table of row
+    The offset index has flag 2, which means that offsets may be missing. It has no table of row
     numbers, so rows are found by binary search. Its positions refer to this file. A partition without records
     here is also listed, with both offsets set to its end in the preceding files. From feature level 4 they
     may be lower, or 0: a partition's end is the maximum over the topic's files.
 
-    footer, 12 bytes: u64 position of the view | u32 masked crc of it
+    footer, 12 bytes: u64 position of the offset index | u32 masked crc of it
 
 manifest (92 bytes): the start of the log, the entry before it, and the directory's identity.
 
@@ -164,15 +164,15 @@ from hashlib import blake2b
 
 from quorumlog.proto.protocol import ENTRY_BYTES_MAX
 
-# Row numbers are read from the map as they stand, without a conversion.
+# Row numbers are read directly from the memory map, without byte order conversion.
 assert sys.byteorder == "little", "the formats are little-endian"
 
 VERSION = 1
 
-# Bounds a length field before it allocates anything: no entry is larger.
+# Bounds a length field before any allocation. No entry is larger.
 MAX_PAYLOAD_BYTES = ENTRY_BYTES_MAX
 
-# A frame's kinds: the engine's are below 0x10, ours from there on.
+# Frame kinds. Those below 0x10 belong to the election engine.
 KIND_NO_OP = 1  # a leader's first entry in its term
 KIND_COMMANDS = 0x10  # payload: proto/entry.py
 KIND_MEMBERSHIP = 0x11  # payload: entry.proto's Membership
@@ -192,7 +192,7 @@ CHAIN_START = struct.Struct("<16sI")
 SEGMENT_HEADER_BYTES = 4096
 SEGMENT_HEADER = struct.Struct("<8sHHI16sIIQQQQI")
 SEGMENT_MAGIC = b"QLOGSEG\0"
-# Apart by more than a sector of 512 bytes: a torn write spoils one of them at most.
+# More than one 512-byte sector apart, so a torn write affects at most one slot.
 SYNCED_SLOT_POSITIONS = (1024, 2048)
 SYNCED_SLOT = struct.Struct("<QQI")
 STAMP_POSITION = 3072
@@ -225,7 +225,7 @@ MANIFEST = struct.Struct("<8sHHI16sIIQQQQ16s")
 MANIFEST_1 = struct.Struct("<8sHHI16sIIQQQ")  # of version 1
 MANIFEST_MAGIC = b"QLOGMAN\0"
 MANIFEST_VERSION = 2
-INSTALLING = 1  # flag: install.py was at work
+INSTALLING = 1  # flag: a snapshot installation is in progress
 MANIFEST_BYTES = MANIFEST.size + 4
 DIRECTORY_ID_BYTES = 16
 
@@ -235,19 +235,19 @@ ARCHIVE_HEADER_BYTES = ARCHIVE_HEADER.size + 4
 ARCHIVE_FOOTER = struct.Struct("<Q")
 ARCHIVE_FOOTER_BYTES = ARCHIVE_FOOTER.size + 4
 
-SUM = struct.Struct("<I")  # every other sum
+SUM = struct.Struct("<I")  # all other checksums
 
-# Positions in an index are u32; this leaves room for the entry that overflows a segment.
+# Positions in an index are u32. This leaves space for the entry that overflows a segment.
 MAX_SEGMENT_BYTES = 2 * 1024 * 1024 * 1024
 
 
 def first_chain(cluster_id: bytes, group: int) -> int:
-    """Return the chain before entry 1: logs of different clusters never agree."""
+    """Return the chain hash before entry 1, which differs between clusters."""
     return int.from_bytes(blake2b(CHAIN_START.pack(cluster_id, group), digest_size=8).digest(), "little")
 
 
 def new_archive_sum() -> blake2b:
-    """Return the sum that names an archive file, to be fed with its bytes."""
+    """Return a new hash object for the content hash that names an archive file."""
     return blake2b(digest_size=8)
 
 
@@ -255,7 +255,7 @@ _new_link = blake2b(digest_size=8).copy  # faster than the constructor
 
 
 def next_chain(previous: int, payload_crc: int, index: int, term: int) -> int:
-    """Return the chain of an entry, from that of the one before and the crc of the original payload."""
+    """Return an entry's chain hash, from the previous entry's and the crc of the original payload."""
     link = _new_link()
     link.update(CHAIN_LINK.pack(previous, payload_crc, index, term))
     return int.from_bytes(link.digest(), "little")

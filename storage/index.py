@@ -33,8 +33,8 @@ class Index:
     """
 
     def __init__(self, file: File | None, base: int, data: bytes = b"", chain: int = 0) -> None:
-        """`data`: the content of a sealed index's file."""
-        self._file = file  # None: in memory only, and never to grow
+        """`data` is the content of a sealed index file."""
+        self._file = file  # None for a read-only index in memory
         self._slots = bytearray(
             memoryview(data)[INDEX_HEADER_BYTES:]
         )  # never shrinks: a reader may race a cut
@@ -44,14 +44,14 @@ class Index:
 
     @classmethod
     def create(cls, file: File, base: int, capacity: int) -> Index:
-        """Return an empty index with room for at least `capacity` entries. Raises NoSpace."""
+        """Create an empty index with space for at least `capacity` entries. Raises NoSpace."""
         index = cls(file, base)
         index._capacity = _allocate(file, capacity)
         return index
 
     @classmethod
     def load(cls, file: File, base: int) -> Index | None:
-        """Return a sealed index; None if it cannot be believed."""
+        """Load a sealed index, or return None if it is invalid."""
         try:
             data = file.pread(file.size(), 0)
         except OSError:
@@ -96,11 +96,11 @@ class Index:
         return len(self._slots)
 
     def slot(self, index: int) -> tuple[int, int, int]:
-        """Return position, frame size and term of an entry, which must be here."""
+        """Return the position, frame size and term of an entry in this segment."""
         return INDEX_SLOT.unpack_from(self._slots, (index - self.base) * INDEX_SLOT.size)
 
     def reserve(self, count: int) -> None:
-        """Make room for `count` more entries, so that a full disk cannot stop `seal`. Raises NoSpace."""
+        """Preallocate `count` more slots, so that a full disk cannot make `seal` fail. Raises NoSpace."""
         missing = self.count + count - self._capacity
         if missing <= 0:
             return
@@ -110,7 +110,7 @@ class Index:
         self._capacity = _allocate(self._file, self._capacity + max(missing, self._capacity))
 
     def add(self, position: int, size: int, term: int) -> None:
-        """Publish the next entry; room for it is reserved."""
+        """Publish the next entry. Its slot must have been reserved."""
         at = self.count * INDEX_SLOT.size
         self._slots[at : at + INDEX_SLOT.size] = INDEX_SLOT.pack(position, size, term)
         self.count += 1
@@ -121,9 +121,9 @@ class Index:
         self.count = count
 
     def seal(self, chain: int) -> None:
-        """Write the file and trim it. Raises OSError.
+        """Write and trim the file. Raises OSError.
 
-        Not synced: after a power loss the file is checked, and made again if need be.
+        The file is not synced: after a power loss it is verified, and rebuilt if necessary.
         """
         if self._file is None:
             return
@@ -134,7 +134,7 @@ class Index:
         self.chain = chain
 
     def sync(self) -> None:
-        """Make it durable, which only a clean stop needs. Raises OSError."""
+        """Sync the file. Only a clean shutdown needs this. Raises OSError."""
         if self._file is not None:
             self._file.fsync()
 
@@ -152,7 +152,7 @@ class Index:
 
 
 def _allocate(file: File, capacity: int) -> int:
-    """Make room for at least so many slots; return how many fit. Raises NoSpace."""
+    """Preallocate at least `capacity` slots, and return the actual capacity. Raises NoSpace."""
     allocated, size = file.size(), INDEX_HEADER_BYTES + capacity * INDEX_SLOT.size
     try:
         if size > allocated:

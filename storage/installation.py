@@ -28,7 +28,7 @@ SUFFIXES = ("state", "log", "index")
 
 
 def temporary_name(suffix: str) -> str:
-    """Return the name that a file of the new beginning has until the old files are gone."""
+    """Return the name that a new file has until the old log's files are deleted."""
     return f"{PREFIX}.{suffix}.tmp"
 
 
@@ -48,7 +48,7 @@ class Installation:
         header: SegmentHeader,
         snapshot: bytes,
     ) -> None:
-        """`spare` makes files under the names of `temporary_name`. `snapshot` is as of header.base - 1."""
+        """`spare` must create files under temporary names. `snapshot` is as of entry header.base - 1."""
         self.header = header
         self.manifest = Manifest(
             header.base, header.ordinal, header.previous_term, header.previous_chain, is_installing=True
@@ -61,9 +61,9 @@ class Installation:
         self._snapshot = encode_snapshot(header.base, snapshot)
 
     def prepare(self) -> None:
-        """Write everything and decide, in any thread.
+        """Write the new files and commit the installation in the manifest. Any thread may call this.
 
-        Raises NoSpace with the old log as it was, or SyncFailed.
+        Raises NoSpace with the old log unchanged, or SyncFailed.
         """
         try:
             self._spare.check_space(len(self._snapshot), urgent=False)
@@ -82,7 +82,7 @@ class Installation:
 
     def _write_snapshot(self) -> None:
         file = self._directory.files.open(self._directory.path / temporary_name("state"), create=True)
-        file.allocate(0, len(self._snapshot))  # a full disk is to be found here, not by the fsync
+        file.allocate(0, len(self._snapshot))  # detect a full disk here, not in the fsync
         write_all(file, self._snapshot, 0)
         try:
             file.fsync()
@@ -99,7 +99,7 @@ class Installation:
             raise SyncFailed(f"install of {self.header.base}: {error}") from error
 
     def finish(self) -> None:
-        """Make the old files go and give the new ones their names, in any thread.
+        """Delete the old files and rename the new ones. Any thread may call this.
 
         Raises NoSpace (call it again) or SyncFailed.
         """
@@ -136,7 +136,7 @@ def finish_install(directory: SegmentDirectory, identity: LogIdentity, manifest:
 def _check_new_files(
     directory: SegmentDirectory, identity: LogIdentity, manifest: Manifest, waiting: list[str]
 ) -> None:
-    """Check the new files before any old one goes. Raises Corrupt."""
+    """Verify the new files before any old one is deleted. Raises Corrupt."""
     base = manifest.first_base
 
     def opened(suffix: str) -> tuple[File, str]:
@@ -157,5 +157,5 @@ def _check_new_files(
 
 
 def write_manifest(directory: SegmentDirectory, identity: LogIdentity, manifest: Manifest) -> None:
-    """Replace the manifest of the directory's group. Raises OSError with it as it was, or SyncFailed."""
+    """Replace the group's manifest. Raises OSError with nothing changed, or SyncFailed."""
     replace_file(directory.files, directory.path.parent / MANIFEST_NAME, manifest.encode(identity))

@@ -60,12 +60,12 @@ class Keyring:
         return "\n".join(b64encode(key).decode() for key in self._keys.values())
 
     def encrypt_body(self, key_id: int, body: bytes, crc: int) -> bytes:
-        """Return a body as it is stored; `crc` is that of the plain one. Raises KeyMissing."""
+        """Encrypt a body for storage. `crc` is the checksum of the plaintext. Raises KeyMissing."""
         head, nonce = _U32.pack(key_id), urandom(_NONCE_BYTES)
         return head + nonce + self._cipher(key_id).encrypt(nonce, body + _U32.pack(crc), head)
 
     def encrypt(self, key_id: int, row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]:
-        """Return a plain batch as it is stored; key 0 leaves it plain. Raises KeyMissing."""
+        """Encrypt a batch for storage. Key 0 leaves it unencrypted. Raises KeyMissing."""
         assert not row.flags & ROW_ENCRYPTED, "a batch is encrypted once"
         if not key_id:
             return row, body
@@ -73,7 +73,7 @@ class Keyring:
         return row._replace(body_size=len(body), body_crc=crc32c(body), flags=row.flags | ROW_ENCRYPTED), body
 
     def decrypt(self, row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]:
-        """Return a stored batch as its producer sent it. Raises KeyMissing, NotAuthentic."""
+        """Decrypt a stored batch. Raises KeyMissing, NotAuthentic."""
         if not row.flags & ROW_ENCRYPTED:
             return row, body
         cipher = self._cipher(stored_key_id(row, body))
@@ -91,7 +91,10 @@ class Keyring:
         return row._replace(body_size=size, body_crc=crc, flags=row.flags & ~ROW_ENCRYPTED), plain[:size]
 
     def hash_secret(self, key_id: int) -> bytes:
-        """Return a secret for the hashes beside a key's batches; key 0 has none. Raises KeyMissing."""
+        """Return the secret for hashing record keys under an encryption key; key 0 has none.
+
+        Raises KeyMissing.
+        """
         if not key_id:
             return b""
         if key_id not in self._keys:
@@ -106,7 +109,7 @@ class Keyring:
 
 
 def stored_key_id(row: BatchRow, body: bytes) -> int:
-    """Return the id of the key that a stored batch needs; 0: it is plain."""
+    """Return the id of the key that a stored batch needs, or 0 if it is not encrypted."""
     return int.from_bytes(body[: _U32.size], "little") if row.flags & ROW_ENCRYPTED else 0
 
 

@@ -23,7 +23,10 @@ class Cold(Exception):
         self._read = read
 
     def run(self) -> object:
-        """Read, in any thread. An error is a result too: the file may be irrelevant by the next attempt."""
+        """Perform the read, in any thread.
+
+        An error is returned as a result: the next attempt may not need the file.
+        """
         try:
             return self._read()
         except StorageError as error:

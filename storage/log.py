@@ -34,14 +34,14 @@ from quorumlog.storage.watermark import write_stamp
 
 
 class Log(LogWriter):
-    """An append-only sequence of entries, numbered from 1; the oldest may have been dropped.
+    """An append-only sequence of entries, numbered from 1. The oldest may have been deleted.
 
     LogReader reads entries, LogWriter appends, syncs and truncates, and Log seals, drops, replaces and
     repairs whole segments.
 
-    One thread appends, truncates and finishes syncs; it begins and ends drops and installs. Any thread may
-    call `read*`, `term_at`, `open_offset_index`, `seal`, `prepare_next`, `PendingSync.run` and the halves of
-    Drop and Installation; of `seal` and those halves one at a time.
+    One thread appends, truncates, finishes syncs, and begins and ends drops and installations. Any thread may
+    call `read*`, `term_at`, `open_offset_index`, `seal`, `prepare_next`, `PendingSync.run` and the phases of
+    Drop and Installation, but `seal` and those phases must not run concurrently.
     """
 
     @classmethod
@@ -54,10 +54,10 @@ class Log(LogWriter):
         *,
         create: bool = True,
     ) -> Log:
-        """Open the log of a group's directory, or make a new one if there is none and `create` is set.
+        """Open the log in a group's directory. If there is none and `create` is set, create one.
 
-        Raises CannotOpen (Locked, WrongIdentity, UnknownVersion), Corrupt if the end of the log
-        cannot be found, NoSpace or SyncFailed. Damage that can be fenced is in `recovery.fenced`.
+        Raises CannotOpen (Locked, WrongIdentity, UnknownVersion), NoSpace, SyncFailed, or Corrupt if the end
+        of the log cannot be found. Other corruption is listed in `recovery.quarantined`.
         """
         files = files or OsFiles()
         options = options or LogOptions()
@@ -68,10 +68,10 @@ class Log(LogWriter):
     # Sealing and retention
 
     def seal(self, base: int, offset_index: ActiveOffsetIndex | bytes, snapshot: bytes | None) -> None:
-        """Write the view of segment `base`, and the state that the next segment begins with, if it has one.
+        """Write the offset index of segment `base`, and the next segment's snapshot if it has one.
 
-        Everything in the segment is committed and applied, and the next one has begun. In any thread, one
-        call at a time. Raises NoSpace (try again) or SyncFailed.
+        All entries of the segment must be committed and applied, and the next segment must have begun. Any
+        thread may call this, one at a time. Raises NoSpace (retry later) or SyncFailed.
         """
         bases = self._bases
         number = bisect_right(bases, base)
@@ -91,7 +91,10 @@ class Log(LogWriter):
             self.write_snapshot(next_base, snapshot)
 
     def write_snapshot(self, base: int, snapshot: bytes) -> None:
-        """Write the state as of `base - 1`, where `base` begins a segment. Raises NoSpace or SyncFailed."""
+        """Write the snapshot as of `base - 1`, where `base` begins a segment.
+
+        Raises NoSpace or SyncFailed.
+        """
         assert number_of(self._bases, base) is not None, f"{base} is no segment's base"
         try:
             self._derived.write_snapshot(base, snapshot)
@@ -100,13 +103,13 @@ class Log(LogWriter):
         self._quarantine.lift(SealedFile(base, "state"))
 
     def load_snapshot(self) -> tuple[int, bytes | None]:
-        """Return the newest usable state and the base that it stands before: replay starts there.
+        """Return the base at which replay starts and the newest usable snapshot, or (1, None).
 
-        States that are damaged, or that lack the view of an earlier segment, are skipped: replay makes them
-        again. (1, None): replay starts with entry 1.
+        Snapshots that are corrupt, or whose earlier segments lack an offset index, are skipped: replay
+        rebuilds them.
 
-        Raises SnapshotLost if the log begins later and has no state. Then states are fenced, so that a repair
-        fetches them: the newest usable one, and that of the first segment.
+        Raises SnapshotLost if the log starts after entry 1 and has no snapshot. The newest usable snapshot
+        and that of the first segment are then quarantined, so that a repair fetches them.
         """
         for base in self._derived.usable_snapshots(self._bases):
             if SealedFile(base, "state") in self.quarantined:
@@ -123,7 +126,7 @@ class Log(LogWriter):
         return 1, None
 
     def _newest_with_snapshot(self) -> int:
-        """Return the newest segment that begins with a state, whether or not that is lost, and is usable."""
+        """Return the base of the newest segment that should have a usable snapshot, even a lost one."""
         usable = self._bases[: bisect_right(self._bases, self._derived.last_usable(self._bases))]
         for before, base in reversed(list(pairwise(usable))):
             with suppress(Corrupt):
@@ -132,26 +135,28 @@ class Log(LogWriter):
         return self.first_index
 
     def report_missing_snapshot(self, base: int) -> None:
-        """Fence the state as of `base - 1` if it is lost, so that it is repaired.
+        """Quarantine the snapshot as of entry `base - 1` if it is lost, so that it is repaired.
 
-        A state that is only not written yet has no newer one; and not every segment begins with one.
+        A snapshot counts as lost only if a newer one exists; otherwise it may not be written yet. Note that
+        not every segment has a snapshot.
         """
         if base < self._derived.newest_snapshot and not self._derived.has_snapshot(base):
             self.report(Corrupt(file_name(base, "state"), 0, None, "the file is missing"))
 
     def begin_with(self, header: SegmentHeader, snapshot: bytes) -> None:
-        """Take the state that a segment of this log begins with, and drop the segments before it.
+        """Store a peer's snapshot for one of this log's segments, and drop the earlier segments.
 
-        For a log whose own states are lost. Raises NoSpace with the log as it was, or SyncFailed.
+        This recovers a log whose own snapshots are lost. Raises NoSpace with the log unchanged, or
+        SyncFailed.
         """
         assert self.holds_segment(header), f"{header} is no segment of this log"
         self.write_snapshot(header.base, snapshot)
         self.drop_before(header.base)
 
     def drop_before(self, base: int) -> None:
-        """Drop the segments before `base`, which begins a segment and has a state: all of `begin_drop`.
+        """Delete the segments before `base`, running all steps of `begin_drop`.
 
-        Raises NoSpace with nothing changed, or SyncFailed.
+        `base` must begin a segment that has a snapshot. Raises NoSpace with nothing changed, or SyncFailed.
         """
         if base == self.first_index:
             return
@@ -164,12 +169,12 @@ class Log(LogWriter):
             raise self._fail(error) from error
 
     def begin_drop(self, base: int) -> Drop:
-        """Return the drop of the segments before `base`: run `record`, call `forget`, run `remove`."""
+        """Start deleting the segments before `base`. Then call Drop.record, `forget` and Drop.remove."""
         self._check_usable()
         number = number_of(self._bases, base)
         assert number is not None, f"{base} is no segment's base"
         assert number > 0, f"nothing stands before {base}"
-        assert self._derived.has_snapshot(base), f"segment {base} has no state to start from"
+        assert self._derived.has_snapshot(base), f"segment {base} has no snapshot"
         header = self.header_of(base)
         manifest = replace(
             self._manifest,
@@ -181,7 +186,7 @@ class Log(LogWriter):
         return Drop(self._directory, self._identity, self._derived, manifest, self._bases[:number])
 
     def forget(self, drop: Drop) -> None:
-        """Forget the segments that a drop has recorded as gone."""
+        """Stop serving the segments whose deletion a Drop has recorded."""
         self._manifest = drop.manifest
         self._bases = self._bases[len(drop.bases) :]
         assert self._bases[0] == drop.manifest.first_base
@@ -191,19 +196,19 @@ class Log(LogWriter):
             self._sizes.remove(base)
             self._quarantine.forget(base)
 
-    # Growing at the beginning
+    # Backfill
 
     def begin_backfill(self) -> Backfill:
-        """Return the segments before the first one, of which there are none yet. Raises Corrupt."""
+        """Start an empty backfill of the segments before the first one. Raises Corrupt."""
         return Backfill(self._directory, self._identity, self.header_of(self.first_index))
 
     def join(self, backfill: Backfill) -> None:
-        """Let the log begin with older segments. They are whole, and all of their files are durable.
+        """Prepend the segments of a backfill, which must be complete and durable.
 
-        Raises OutOfLog if the log begins elsewhere by now, NoSpace with nothing changed, or SyncFailed.
+        Raises OutOfLog if the log start has moved, NoSpace with nothing changed, or SyncFailed.
         """
         self._check_usable()
-        assert backfill.is_whole, f"segment {backfill.oldest.base} has no state to start from"
+        assert backfill.is_whole, f"segment {backfill.oldest.base} has no snapshot"
         if backfill.joins != self.first_index:
             raise OutOfLog(backfill.joins, self.first_index, self.last_index)
         manifest = backfill.manifest(self._manifest)
@@ -217,7 +222,7 @@ class Log(LogWriter):
     # Replacing the log
 
     def install(self, header: SegmentHeader, snapshot: bytes) -> None:
-        """Replace the log by a state and an empty segment that follows it: all steps of `begin_install`.
+        """Replace the log with a snapshot and an empty segment, running all steps of `begin_install`.
 
         Raises NoSpace with nothing changed, or SyncFailed.
         """
@@ -231,10 +236,10 @@ class Log(LogWriter):
         self.end_install(installation)
 
     def begin_install(self, header: SegmentHeader, snapshot: bytes) -> Installation:
-        """Return the install of `snapshot`, as of header.base - 1, and of an empty segment with that header.
+        """Start installing `snapshot`, as of entry header.base - 1, and an empty segment with that header.
 
-        Run `prepare`, call `switch_to`, run `finish`, call `end_install`. From now to the end nothing is
-        appended, synced, sealed or dropped, and no sync is under way.
+        Then call Installation.prepare, `switch_to`, Installation.finish and `end_install`. Until the end,
+        nothing may be appended, synced, sealed or dropped, and no sync may be in flight.
         """
         self._check_usable()
         assert not self._syncs, "an install during a sync"
@@ -243,7 +248,7 @@ class Log(LogWriter):
         return Installation(self._directory, self._identity, spare, header, snapshot)
 
     def switch_to(self, installation: Installation) -> None:
-        """Read the new log from now on. The state machine begins new views with the state."""
+        """Switch reads to the new log. The state machine starts new offset indexes from the snapshot."""
         self._check_usable()
         assert not self._syncs, "an install during a sync"
         assert installation.files is not None, "switch_to before prepare"
@@ -259,11 +264,11 @@ class Log(LogWriter):
             self._directory, self._identity, self._options.open_segments, self._quarantine
         )
         self.durable_index = header.base - 1
-        self._truncations += 2  # a reader may find bytes gone, which is no damage
+        self._truncations += 2  # readers must not mistake the missing bytes for corruption
         self.offset_indexes.clear()
 
     def end_install(self, installation: Installation) -> None:
-        """All files have their names: use the log again."""
+        """Resume normal operation once the installed files have their final names."""
         assert installation.is_finished, "end_install before finish"
         self._is_installing = False
 
@@ -288,10 +293,10 @@ class Log(LogWriter):
         return Copy(self._directory, file)
 
     def install_copy(self, copy: Copy, checked: Neighbours | None) -> None:
-        """Replace a sealed file by a copy that has passed its check and is synced, and lift the fence.
+        """Replace a sealed file with a verified and synced copy, and release it from quarantine.
 
-        `checked`: the neighbours that a log file was checked with. Raises OutOfLog if they have changed
-        since, NoSpace with nothing changed, or SyncFailed.
+        `checked` are the neighbours that a log file was verified against. Raises OutOfLog if they have
+        changed since, NoSpace with nothing changed, or SyncFailed.
         """
         file = copy.file
         is_busy = self._is_installing or any(pending.segment.base == file.base for pending in self._syncs)
@@ -314,12 +319,12 @@ class Log(LogWriter):
         self.release_from_quarantine(file)
 
     def release_from_quarantine(self, file: SealedFile) -> None:
-        """The file has passed a check from end to end: open it again for the next reader."""
+        """Release a file that has passed a full check. The next reader reopens it."""
         self._sealed.drop(file.base)
         self.offset_indexes.forget(file.base)
         self._quarantine.lift(file)
 
-    # A copy
+    # Accepting a copied directory
 
     def adopt(self, directory_id: bytes) -> None:
         """Give the log another directory id, durably. Raises NoSpace with nothing changed, or SyncFailed."""
@@ -339,7 +344,10 @@ class Log(LogWriter):
             raise self._fail(error) from error
 
     def restamp(self) -> None:
-        """Write into the last segment which file it is: a copy becomes the original. Raises SyncFailed."""
+        """Stamp the last segment with its current file, so that it no longer counts as a copy.
+
+        Raises SyncFailed.
+        """
         try:
             file = self._active.store.file
             write_stamp(file, self._active.base, file.stamp())

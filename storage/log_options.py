@@ -14,8 +14,8 @@ class LogOptions:
     """Size settings of this node; they may differ between replicas."""
 
     segment_bytes: int = 64 * MIB  # a leader starts a new segment rather than exceed it
-    segment_entries: int = 100_000  # bounds the replay at start and the size of a view
-    reserve_bytes: int = 8 * MIB  # left free for term, state and view files and a leader's no-op
+    segment_entries: int = 100_000  # bounds the replay at start and the size of an offset index
+    reserve_bytes: int = 8 * MIB  # left free for term, snapshot and offset index files and a leader's no-op
     open_segments: int = 64  # sealed ones kept open, each with its descriptors and its index
 
     def __post_init__(self) -> None:

@@ -45,7 +45,7 @@ class LogReader:
     """Read access to a log. LogWriter and Log add the write operations.
 
     - Entries run from `first_index` to `last_index` without gaps; each continues the previous entry's chain.
-    - Reads return only verified bytes. `corruption` records every corrupt location that they find.
+    - Reads return only verified bytes. `corruptions` records every corrupt location that they find.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class LogReader:
         self._identity = identity
         self._options = options
         self.recovery: Recovery = opened.recovery
-        self.corruptions: list[Corrupt] = list(opened.recovery.quarantined)  # all damage found so far
+        self.corruptions: list[Corrupt] = list(opened.recovery.quarantined)  # all corruption found so far
         self._manifest: Manifest = opened.manifest
         self._active: ActiveSegment = opened.active
         self._bases: tuple[int, ...] = opened.bases  # ascending, the active one last; replaced, never changed
@@ -64,7 +64,7 @@ class LogReader:
         self._derived = DerivedFiles(directory, opened.offset_indexes, opened.snapshots)
         self._quarantine = Quarantine(self.corruptions, self._is_sealed)
         self._sealed = SealedSegments(directory, identity, options.open_segments, self._quarantine)
-        self._truncations = 0  # begun and ended: odd while one is under way
+        self._truncations = 0  # incremented at the start and end of each truncation
         archived = SegmentDirectory(directory.files, directory.path.parent / "archive")
         self.archive = Archive(archived, self._quarantine)
         self.archive.look()
@@ -89,12 +89,12 @@ class LogReader:
 
     @property
     def last_chain(self) -> int:
-        """Chain of the last entry, which the next one continues."""
+        """The chain hash of the last entry, which the next one continues."""
         return self._active.last_chain
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all log files, as far as they are in use."""
+        """The used size of all log files, in bytes."""
         return self._sizes.total + self._active.store.end
 
     @property
@@ -107,7 +107,7 @@ class LogReader:
         return self._sizes[base]
 
     def overhead_of(self, base: int) -> int:
-        """Read the total size of a sealed segment's index, view and snapshot from the disk."""
+        """Read the total size of a sealed segment's index, offset index and snapshot from the disk."""
         size, directory = 0, self._directory
         for suffix in ("index", "view", "state"):
             with suppress(OSError):  # a missing or unreadable file must not stop retention
@@ -116,7 +116,7 @@ class LogReader:
 
     @property
     def segments(self) -> list[SegmentInfo]:
-        """All segments, oldest first. It makes a long list: callers that ask often use `bases`."""
+        """All segments, oldest first. This builds a long list, so frequent callers should use `bases`."""
         active = self._active
         sealed = [
             SegmentInfo(base, following - 1, self._sizes[base], is_active=False)
@@ -126,20 +126,23 @@ class LogReader:
 
     @property
     def bases(self) -> tuple[int, ...]:
-        """Raft indexes of the segments' first entries, ascending; the active one's last."""
+        """The raft index of each segment's first entry, ascending. The last is the active segment's."""
         return self._bases
 
     def has_offset_index(self, base: int) -> bool:
-        """Whether the segment's view is on disk."""
+        """Return whether the segment's offset index is on disk."""
         return self._derived.has_offset_index(base)
 
     def header_of(self, base: int) -> SegmentHeader:
-        """Return the header of the segment `base`; a fence does not matter. Raises Corrupt or OutOfLog."""
+        """Return the header of segment `base`, even if it is quarantined. Raises Corrupt or OutOfLog."""
         active, bases = self._active, self._bases
         return self._header_of(bases, self._number_of(bases, base), active)
 
     def holds_segment(self, header: SegmentHeader) -> bool:
-        """Whether a segment here has that header, and so follows the same entries. Raises Corrupt."""
+        """Return whether a local segment has this header, and thus the same preceding entries.
+
+        Raises Corrupt.
+        """
         return number_of(self._bases, header.base) is not None and self.header_of(header.base) == header
 
     def _number_of(self, bases: tuple[int, ...], base: int) -> int:
@@ -150,33 +153,33 @@ class LogReader:
         return number
 
     def open_snapshot(self, base: int) -> SnapshotFile:
-        """Open the state as of `base - 1`, to be read piece by piece. Raises Corrupt."""
+        """Open the snapshot as of entry `base - 1` for reading in chunks. Raises Corrupt."""
         self._quarantine.check(base, "state")
         return self._derived.open_snapshot(base)
 
     @property
     def newest_snapshot(self) -> int:
-        """Base of the newest segment that begins with a state here; 0: there is none."""
+        """The base of the newest segment that has a snapshot, or 0 if there is none."""
         return self._derived.newest_snapshot
 
     def has_snapshot(self, base: int) -> bool:
-        """Whether the state as of `base - 1` is on disk."""
+        """Return whether the snapshot as of `base - 1` is on disk."""
         return self._derived.has_snapshot(base)
 
     @property
     def quarantined(self) -> Mapping[SealedFile, Corrupt]:
-        """The damaged sealed files, each with the damage that was found first."""
+        """The quarantined files, each with the first corruption that was found in it."""
         return self._quarantine.quarantined
 
     def is_sealed(self, index: int) -> bool:
-        """Whether an entry stands, or stood, in a segment that is not written to any more."""
+        """Return whether an entry precedes the active segment."""
         return index < self._active.base
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry, or of the one before the first; None for any other. No file is read.
+        """Return the term of an entry in the log or directly before it, else None. Uses only the index.
 
-        A fence does not matter: an index has its own checksums. Raises Corrupt if a sealed segment's
-        index is lost and its log is not intact either.
+        This works for quarantined segments, because an index has its own checksums. Raises Corrupt if a
+        sealed segment's index is lost and its log file is corrupt too.
         """
         if index == self._manifest.first_base - 1:
             return self._manifest.previous_term
@@ -202,10 +205,10 @@ class LogReader:
             raise
 
     def read_raw(self, first: int, max_bytes: int) -> tuple[bytes, int]:
-        """Return the bytes of whole frames from entry `first` on, and how many they are.
+        """Return the verified bytes of whole frames starting at entry `first`, and their count.
 
-        As many as fit into `max_bytes` and stand in one segment, but at least one; each verified.
-        Raises Corrupt or OutOfLog.
+        The frames come from one segment and fit into `max_bytes`, but there is at least one. Raises Corrupt
+        or OutOfLog.
         """
         truncations = self._truncations
         segment = self._locate(first)
@@ -222,7 +225,7 @@ class LogReader:
         """
         found: list[int] = []
         while first <= self.last_index:
-            segment = self._locate(first, quarantined=True)  # headers are verified, each by its own sum
+            segment = self._locate(first, quarantined=True)  # each header has its own checksum
             number = bisect_right(self._bases, first)
             last = self._bases[number] - 1 if number < len(self._bases) else self.last_index
             try:
@@ -252,7 +255,7 @@ class LogReader:
             raise
 
     def read_cached(self, base: int, position: int, size: int) -> bytes | None:
-        """As `read_body`, if that needs no disk access; None otherwise. Raises Corrupt."""
+        """Like `read_body`, but return None if the read would need the disk. Raises Corrupt."""
         if base == self._active.base:
             return self._active.store.file.pread_cached(size, position)
         segment = self._sealed.if_open(base) if base >= self._bases[0] else None
@@ -262,7 +265,7 @@ class LogReader:
         return segment.store.file.pread_cached(size, position)
 
     def open_offset_index(self, base: int) -> SealedOffsetIndex:
-        """Map a sealed segment's view. Raises Corrupt, or OutOfLog if it was dropped."""
+        """Map a sealed segment's offset index. Raises Corrupt, or OutOfLog if it was dropped."""
         self._quarantine.check(base, "view")
         try:
             return self._derived.open_offset_index(base, self.report)
@@ -274,15 +277,15 @@ class LogReader:
 
     @property
     def on_quarantined(self) -> list[Callable[[], None]]:
-        """Called when a file has been fenced, on the thread that found the damage."""
+        """The callbacks for a newly quarantined file. They run on the thread that found the corruption."""
         return self._quarantine.on_quarantined
 
     def report(self, corruption: Corrupt) -> None:
-        """Remember damage that a reader found, and fence the file if it is sealed."""
+        """Remember corruption that a reader found, and quarantine the file if it is sealed."""
         self._quarantine.report(corruption)
 
     def _is_sealed(self, file: SealedFile) -> bool:
-        """Whether the file is final. States and archive files are from the start."""
+        """Return whether the file is immutable. Snapshots and archive files always are."""
         if file.suffix == "data":
             return self.archive.has_file(file)
         if self.recovery.quarantined:
@@ -294,7 +297,7 @@ class LogReader:
     # Checking
 
     def has_file(self, file: SealedFile) -> bool:
-        """Whether there should be such a file, and it is final."""
+        """Return whether the file is immutable and expected to exist."""
         if not self._is_sealed(file):
             return False
         match file.suffix:
@@ -303,21 +306,21 @@ class LogReader:
             case "state":
                 return self._derived.has_snapshot(file.base)
             case "index":
-                # It may be missing: it is made again when it is needed.
+                # A missing index is not an error: it is rebuilt on demand.
                 return self._directory.files.exists(self._directory.file(file.base, "index"))
             case _:
                 return True
 
     @property
     def truncations(self) -> int:
-        """Changes with every truncation, at its begin and at its end: odd while one is under way."""
+        """A counter that increases at the start and end of each truncation, so it is odd during one."""
         return self._truncations
 
     def neighbours_of(self, base: int, *, whole: bool = True) -> Neighbours:
-        """Return the place of a sealed segment, according to the segments beside it.
+        """Return a sealed segment's position in the log, according to the adjacent segments.
 
-        Raises OutOfLog if it is none, Corrupt if the header of the one after it cannot be read; unless
-        `whole`, that part is left out then.
+        Raises OutOfLog if `base` is not a sealed segment. If the next segment's header is unreadable, raises
+        Corrupt, or omits those fields if `whole` is False.
         """
         active, bases = self._active, self._bases
         number = self._number_of(bases, base)
@@ -345,10 +348,10 @@ class LogReader:
         with_index: bool = False,
         whole: bool = True,
     ) -> FileCheck:
-        """Return a check of a sealed file as it is on disk, or of a `copy` that is to replace it.
+        """Start verifying a sealed file, or a `copy` that will replace it.
 
-        That of an index needs the finished check of its `log`; `whole`: see neighbours_of. Raises Corrupt,
-        OutOfLog.
+        Verifying an index needs `log`, the finished check of its log file. For `whole`, see neighbours_of.
+        Raises Corrupt, OutOfLog.
         """
         if file.suffix == "data":
             return self.archive.begin_check(file, copy)
@@ -391,13 +394,16 @@ class LogReader:
             raise Corrupt(file_name(bases[number], "log"), 0, None, f"cannot be read: {error}") from error
 
     def _note(self, corruption: Corrupt, truncations: int, index: int) -> None:
-        """Report damage, unless a truncation cut the entry while it was read: then it is gone."""
+        """Report corruption, or raise OutOfLog if a truncation overlapped the read."""
         if truncations % 2 or truncations != self._truncations:
             raise OutOfLog(index, self.first_index, self.last_index) from corruption
         self.report(corruption)
 
     def _locate(self, index: int, *, quarantined: bool = False) -> Segment:
-        """Return the segment that holds an entry, a fenced one only if asked. Raises OutOfLog or Corrupt."""
+        """Return the segment that holds an entry. Raises OutOfLog or Corrupt.
+
+        A quarantined segment is returned only if `quarantined` is set.
+        """
         truncations = self._truncations
         active = self._active
         if active.base <= index <= active.last_index:
@@ -405,7 +411,7 @@ class LogReader:
         bases = self._bases
         number = bisect_right(bases, index) - 1
         if number == len(bases) - 1 and self.recovery.quarantined:
-            # It may have been there: behind a bad header there is no telling.
+            # The entry may have existed: nothing after a corrupt header can be read.
             raise self.recovery.quarantined[-1]
         if number < 0 or number == len(bases) - 1:
             raise OutOfLog(index, self.first_index, self.last_index)

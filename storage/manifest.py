@@ -38,7 +38,7 @@ class LogIdentity:
     directory_id: bytes = NO_DIRECTORY
 
     def check(self, cluster_id: bytes, group: int, name: str) -> None:
-        """Raise WrongIdentity if a file says otherwise."""
+        """Raise WrongIdentity if a file belongs to another cluster or group."""
         if (cluster_id, group) != (self.cluster_id, self.group):
             raise WrongIdentity(
                 f"{name}: expected cluster {self.cluster_id.hex()}, group {self.group}; "
@@ -56,15 +56,15 @@ class Manifest:
     previous_chain: int
     is_installing: bool = False  # a new log is replacing this one (installation.py)
     data_first: int = 0  # reserved
-    directory_id: bytes = NO_DIRECTORY  # that the file named; one that is known takes its place
+    directory_id: bytes = NO_DIRECTORY  # as read from the file; a known id replaces it
 
     def installed(self) -> Manifest:
-        """Return the same, without the flag."""
+        """Return a copy with `is_installing` cleared."""
         return replace(self, is_installing=False)
 
     @classmethod
     def initial(cls, identity: LogIdentity) -> Manifest:
-        """Return that of a new log: before entry 1 stands one of index 0 and term 0."""
+        """Return the manifest of a new log, in which entry 1 follows index 0 and term 0."""
         return cls(1, 1, 0, first_chain(identity.cluster_id, identity.group))
 
     def encode(self, identity: LogIdentity) -> bytes:

@@ -1,4 +1,4 @@
-"""A segment's offset index ("view"): maps the offsets of all partitions to the bytes of their batches.
+"""A segment's offset index (`.view` file): maps the offsets of all partitions to the bytes of their batches.
 
 It has a row for every batch and a row number for every offset, so finding a record always takes two reads at
 computed positions. A row holds all fields of a BatchHeader, so serving a batch only requires reading its
@@ -41,7 +41,7 @@ ANY_TIMESTAMP = 2**63 - 1  # stands for a largest timestamp that is unknown
 _TIMESTAMP_COLUMNS = 3, 4  # of OFFSET_INDEX_ROW, in units of eight bytes
 _SCAN_ROWS = 8_192  # their timestamps are scanned in about a millisecond
 _BODY_SIZE_COLUMN = 13  # of OFFSET_INDEX_ROW, in units of four bytes
-_SPAN_ROWS = 128  # a search by timestamp decodes so many rows
+_SPAN_ROWS = 128  # a search by timestamp decodes this many rows at a time
 
 
 class BatchRow(NamedTuple):
@@ -73,7 +73,7 @@ class BatchRow(NamedTuple):
         append_time_ms: int,
         position: int,
     ) -> BatchRow:
-        """Return the row of a batch whose body stands at `position` of its segment's .log."""
+        """Return the row of a batch whose body is at `position` in its segment's log file."""
         fields = (
             raft_index,
             base_offset,
@@ -95,7 +95,7 @@ class BatchRow(NamedTuple):
         return tuple.__new__(cls, fields)
 
     def header(self) -> batch_pb2.BatchHeader:
-        """Return the batch's header as its producer sent it (offset deltas of a cleaned one excepted)."""
+        """Return the batch's header as its producer sent it, except for the changes that filtering made."""
         return batch_pb2.BatchHeader(
             encoding=self.encoding,
             codec=self.codec,  # type: ignore[arg-type]
@@ -134,7 +134,7 @@ class Tables:
     ):
         self.first_offset = first_offset
         self.rows = rows  # OFFSET_INDEX_ROW.size bytes each
-        # Of rows, by offset less first_offset; unsigned, four bytes each. None: there may be holes.
+        # The row number of each offset, relative to first_offset, as u32. None if the offsets may have gaps.
         self.numbers = numbers
 
     def select(self, offset: int, max_bytes: int, max_rows: int) -> list[BatchRow]:
@@ -153,7 +153,7 @@ class Tables:
             if room < 0 and selected:
                 break
             selected.append(row)
-        # A bisection is right if the rows on both sides of its result are.
+        # A bisection is correct if the rows on both sides of its result are intact.
         self._confirm(number - 1, number + len(selected))
         return selected
 
@@ -188,7 +188,7 @@ class Tables:
         """Make sure that using these rows causes no page fault."""
 
     def _confirm(self, first: int, last: int) -> None:
-        """Raise Corrupt if one of these rows has changed. Rows in memory do not."""
+        """Raise Corrupt if one of these rows has changed. For rows in memory, this does nothing."""
 
     def row(self, number: int) -> BatchRow:
         """Return a row by its number."""
@@ -202,7 +202,7 @@ class Tables:
         return sum(memoryview(self.rows).cast("I")[_BODY_SIZE_COLUMN :: OFFSET_INDEX_ROW.size // 4])
 
     def at_time(self, append_time_ms: int) -> BatchRow | None:
-        """Return the first row appended at that time or later: append times never fall."""
+        """Return the first row appended at or after this time. Append times never decrease."""
         low, high = 0, len(self.rows) // OFFSET_INDEX_ROW.size
         if not high or self.row(high - 1).append_time_ms < append_time_ms:
             low = high
@@ -233,11 +233,11 @@ class ActiveOffsetIndex:
         self._next_offsets: dict[PartitionKey, int] = {}
         self._tables: dict[PartitionKey, Tables] = {}  # made when a partition gets its first row
         self._is_empty = True
-        self.is_before_snapshot = True  # the next segment begins with one
-        self.has_timestamps = False  # in its file
+        self.is_before_snapshot = True  # the next segment begins with a snapshot
+        self.has_timestamps = False  # whether its file stores the largest timestamps
 
     def following(self, base: int) -> ActiveOffsetIndex:
-        """Return the empty view of the segment after this one, which begins at `base`."""
+        """Return the empty offset index of the segment after this one, which begins at `base`."""
         offset_index = ActiveOffsetIndex(base)
         offset_index._next_offsets = self._next_offsets.copy()
         return offset_index
@@ -253,7 +253,7 @@ class ActiveOffsetIndex:
             self._tables.pop(key, None)
 
     def add(self, topic_id: int, partition: int, row: BatchRow) -> None:
-        """Publish a batch: it must continue its partition, which `ensure` has made known."""
+        """Publish a batch. It must continue its partition, which `ensure` must have added."""
         key = topic_id, partition
         assert row.base_offset == self._next_offsets[key], (
             f"topic {topic_id}, partition {partition}: expected offset {self._next_offsets[key]}, got {row}"
@@ -276,7 +276,7 @@ class ActiveOffsetIndex:
         yield from self._next_offsets.items()
 
     def first_offset(self, topic_id: int, partition: int) -> int | None:
-        """Return where the partition's part in this segment begins; None if it does not exist."""
+        """Return the partition's first offset in this segment, or None if the partition does not exist."""
         tables = self._tables.get((topic_id, partition))
         return tables.first_offset if tables else self._next_offsets.get((topic_id, partition))
 
@@ -287,9 +287,10 @@ class ActiveOffsetIndex:
     def rows(
         self, topic_id: int, partition: int, offset: int, max_bytes: int, max_rows: int
     ) -> list[BatchRow]:
-        """Return the batches from the one that holds `offset` on; none if it is not in this view.
+        """Return this segment's batches, starting with the one that holds `offset`.
 
-        `max_bytes` limits the bodies together, but at least one batch is returned.
+        `max_bytes` limits the total body size, but at least one batch is returned if the offset is in the
+        segment.
         """
         tables = self._tables.get((topic_id, partition))
         if tables is None or not tables.first_offset <= offset < self._next_offsets[topic_id, partition]:
@@ -302,7 +303,7 @@ class ActiveOffsetIndex:
         return tables.at_time(append_time_ms) if tables else None
 
     def spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """See Tables.spans. The offset must be in this view."""
+        """Return the first blocks of rows from `offset`, which must be in this segment; see Tables.spans."""
         return self._tables[topic_id, partition].spans(offset)
 
     def body_bytes(self, topic_id: int, partition: int) -> int:
@@ -320,7 +321,7 @@ class ActiveOffsetIndex:
 
 
 def as_of_first_release(offset_index: bytes) -> bytes:
-    """Return a view's file as the first release wrote it: without flags, and without the sizes of bodies."""
+    """Convert an offset index file to the first release's format, which has no flags or body sizes."""
     magic, version, _, *middle, count, _, last = OFFSET_INDEX_HEADER.unpack_from(offset_index)
     end = OFFSET_INDEX_HEADER_BYTES + OFFSET_INDEX_DIRECTORY.size * count
     entries = OFFSET_INDEX_DIRECTORY.iter_unpack(offset_index[OFFSET_INDEX_HEADER_BYTES:end])
@@ -335,10 +336,10 @@ def encode_offset_index(
     flags: int,
     parts: Sequence[tuple[PartitionKey, int, Tables | None]],
 ) -> bytes:
-    """Return the bytes of a view's file.
+    """Encode an offset index file.
 
-    `bases`: of the segment and of the next one; `times`: of the first and of the last append. `parts`: each
-    partition, ascending, with its next offset, and its tables if it has rows.
+    `bases` are those of the segment and the next one, and `times` those of the first and last append. `parts`
+    lists each partition in order, with its next offset, and its tables if it has rows.
     """
     largest = (tables.largest_ms() if tables else NO_TIMESTAMP for _, _, tables in parts)
     timestamps = (

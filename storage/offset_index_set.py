@@ -35,7 +35,7 @@ from quorumlog.storage.rewinds import Rewinds, rewound, rewound_ms
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 OPEN_OFFSET_INDEXES = 64  # maps that are kept, for consumers that lag
-_READS_MAX = 16  # a selection ends after so many waits for the disk: about 8 cold views
+_READS_MAX = 16  # a selection ends after this many disk reads: about 8 cold offset indexes
 
 # What holds the batch: a segment, by its base, or an archive file.
 Located: TypeAlias = tuple[int | BatchFile, BatchRow]
@@ -53,7 +53,7 @@ class OffsetIndexSource(Protocol):
         """The older records of some topics."""
 
     def open_offset_index(self, base: int) -> SealedOffsetIndex:
-        """Map a sealed segment's view. Raises Corrupt."""
+        """Map a sealed segment's offset index. Raises Corrupt."""
 
 
 @checked
@@ -66,17 +66,17 @@ class OffsetIndexSet:
     """
 
     def __init__(self, source: OffsetIndexSource) -> None:
-        self.rewinds: Rewinds = ()  # the state machine's
+        self.rewinds: Rewinds = ()  # owned by the state machine
         self._source = source
         self._in_memory: dict[int, ActiveOffsetIndex] = {}  # by base, ascending; the last one is the active
         self._open: OrderedDict[int, SealedOffsetIndex] = OrderedDict()
-        self._repairs = 0  # part of a read's key: a view that was opened before its repair is not kept
+        self._repairs = 0  # part of a read's key, so that a file opened before its repair is not cached
         self.loader = source.archive.loader
         self.catalogue = SegmentCatalogue(source.open_offset_index, self.loader)
 
     def _check(self) -> None:
         bases = list(self._in_memory)
-        assert bases == sorted(bases), f"views in memory: {bases}"
+        assert bases == sorted(bases), f"offset indexes in memory: {bases}"
         assert len(self._open) <= OPEN_OFFSET_INDEXES
         for before, offset_index in pairwise(self._in_memory.values()):
             for key, end in islice(before.partitions(), 3):  # a few: this runs after every read
@@ -92,19 +92,20 @@ class OffsetIndexSet:
 
     @property
     def active(self) -> ActiveOffsetIndex:
-        """The view of the segment that is being applied."""
+        """The offset index of the segment that is being applied."""
         return next(reversed(self._in_memory.values()))
 
     def clear(self) -> None:
-        """All segments were replaced; `begin` comes next."""
+        """Forget all segments after the log was replaced. Call `begin` next."""
         self._in_memory.clear()
         self._open.clear()
         self.catalogue.clear()
 
     def begin(self, offset_index: ActiveOffsetIndex) -> None:
-        """Make `offset_index` the active one; the one before stays readable until `sealed`.
+        """Make `offset_index` the active one. The previous one stays in memory until `sealed`.
 
-        If its base is not above that of the active one, it replaces all views in memory: a new start.
+        If its base is not above the active one's, this is a restart, and it replaces all offset indexes in
+        memory.
         """
         if self._in_memory and offset_index.base <= self.active.base:
             self._in_memory.clear()
@@ -112,19 +113,19 @@ class OffsetIndexSet:
         self._in_memory[offset_index.base] = offset_index
 
     def sealed(self, base: int) -> None:
-        """The file of segment `base` is durable, and so are those before: forget its view in memory."""
+        """Drop segment `base`'s in-memory offset index, once its file and all earlier ones are durable."""
         assert base != self.active.base, f"segment {base} is the active one"
         assert base == next(iter(self._in_memory)), f"segment {base} is not the oldest in memory"
         del self._in_memory[base]
 
     def forget_before(self, base: int) -> None:
-        """The segments before `base` are dropped: a map would keep their files' space."""
+        """Unmap the offset indexes of deleted segments before `base`, so that their disk space is freed."""
         for each in [each for each in self._open if each < base]:
             del self._open[each]
         self.catalogue.forget_before(base)
 
     def forget(self, base: int) -> None:
-        """The view of segment `base` has been replaced: a map would show the old one."""
+        """Unmap the offset index of segment `base` after its file was replaced."""
         self._open.pop(base, None)
         self._repairs += 1
         self.catalogue.repaired(base)
@@ -144,11 +145,11 @@ class OffsetIndexSet:
     def earliest_offset(self, topic_id: int, partition: int) -> int:
         """Return the first offset whose bytes are kept here. Raises Corrupt, NotHere."""
         if self._archive_end(topic_id, partition):
-            return 0  # what the archive lacks is gone everywhere
+            return 0  # records that the archive lacks are deleted on every node
         return self.first_logged_offset(topic_id, partition)
 
     def first_logged_offset(self, topic_id: int, partition: int) -> int:
-        """Return where a partition begins in the oldest segment that is here. Raises Corrupt."""
+        """Return a partition's first offset in the oldest local segment. Raises Corrupt."""
         return self.offset_at_segment(topic_id, partition, 0)
 
     def next_offset(self, topic_id: int, partition: int) -> int | None:
@@ -164,12 +165,13 @@ class OffsetIndexSet:
         max_rows: int,
         end_offset: int | None = None,
     ) -> list[Located]:
-        """Return the batches from the one that holds `offset` on, and what holds them; none at the tail.
+        """Return the batches starting with the one that holds `offset`, each with its location.
 
-        Where records were taken out, they begin after `offset`, or there are none up to the end.
+        If records were removed, the first batch may begin after `offset`. The result is empty at the end of
+        the partition.
 
-        `max_bytes` limits the bodies together, but at least one batch is returned; those that begin at
-        `end_offset` or after are left out. Raises Corrupt, NotHere.
+        `max_bytes` limits the total body size, but at least one batch is returned. Batches that begin at or
+        after `end_offset` are omitted. Raises Corrupt, NotHere.
         """
         located = self._stored_rows((topic_id, partition), offset, max_bytes, max_rows, end_offset)
         return [(place, rewound(self.rewinds, row)) for place, row in located] if self.rewinds else located
@@ -198,7 +200,7 @@ class OffsetIndexSet:
                 if located and self.loader.reads >= _READS_MAX:
                     break
                 raise
-            # Of a further segment, too, a view returns at least one batch: it must fit here.
+            # Each offset index returns at least one batch, but after the first segment that batch must fit.
             if not rows or (located and rows[0].body_size > room):
                 break
             for row in rows:
@@ -214,10 +216,10 @@ class OffsetIndexSet:
         return [each for each in located if each[1].base_offset < end_offset]
 
     def _check_joined(self, topic_id: int, partition: int, offset: int) -> None:
-        """Raise NotHere if the log here begins behind an offset that it should have.
+        """Raise NotHere if the local log starts after an offset that it should have.
 
-        So it is for a moment at a node that begins with a state from before its segments: it learns later of
-        the archive files that have the records between.
+        This happens briefly on a node whose snapshot is older than its segments, until it learns of the
+        archive files that hold the records in between.
         """
         first = self.first_logged_offset(topic_id, partition)
         if offset < first:
@@ -227,7 +229,7 @@ class OffsetIndexSet:
             )
 
     def is_archived(self, topic_id: int, partition: int, offset: int) -> bool:
-        """Is the offset read from the archive, which may have left its record out?"""
+        """Return whether the offset is read from the archive, which may have removed its record."""
         return (
             topic_id in self._source.archive.topics
             and offset < (self.active.first_offset(topic_id, partition) or 0)
@@ -235,7 +237,11 @@ class OffsetIndexSet:
         )
 
     def _archive_end(self, topic_id: int, partition: int) -> int:
-        """Ask the log if an archive file is corrupt or missing: newer records do not depend on that file."""
+        """Return where a partition's archive ends.
+
+        If an archive file is corrupt or missing, use the log instead: newer records do not depend on that
+        file.
+        """
         archive = self._source.archive
         try:
             return archive.end(topic_id, partition)
@@ -247,7 +253,10 @@ class OffsetIndexSet:
     # Sizes count body bytes by whole files: an extent is retained until the start offset has passed it.
 
     def sizes(self, topic_id: int, partition: int, start: int) -> tuple[int, int]:
-        """Return a partition's retained bytes, and the others that are on disk. Raises Corrupt, NotHere."""
+        """Return a partition's retained bytes, and its obsolete bytes still on disk.
+
+        Raises Corrupt, NotHere.
+        """
         self._require_all(topic_id)
         tiers = self._tiers((topic_id, partition), start)
         retained = sum(extents.size_from(first) for extents, first in tiers)
@@ -303,7 +312,10 @@ class OffsetIndexSet:
     # Record timestamps are in no order, so a search narrows spans: first files, then blocks of rows.
 
     def file_spans(self, topic_id: int, partition: int, offset: int, timestamp_ms: int) -> Iterator[Span]:
-        """Yield the files from an offset on that may have this timestamp or a larger one. Use it at once."""
+        """Yield the files from `offset` on that may contain this timestamp or a larger one.
+
+        Consume the iterator immediately.
+        """
         self._require_all(topic_id)
         for extents, first in self._tiers((topic_id, partition), offset, with_sizes=False):
             yield from extents.spans(first, timestamp_ms)
@@ -370,7 +382,7 @@ class OffsetIndexSet:
         return offset_index
 
     def _segment_at(self, key: PartitionKey, offset: int) -> ActiveOffsetIndex | SealedOffsetIndex | None:
-        """Return the view of the first segment with records of a partition at or after an offset."""
+        """Return the offset index of the first segment with records of a partition at or after an offset."""
         found: ActiveOffsetIndex | SealedOffsetIndex | None = None
         for offset_index in reversed(self._in_memory.values()):
             first = offset_index.first_offset(*key) or 0

@@ -71,7 +71,8 @@ class _Opening:
         self._recovery = Recovery()
 
     def run(self, options: LogOptions) -> LogParts:
-        # A process that was killed may have left names that only the cache knows. Nothing builds on them.
+        # A killed process may have left directory entries that are not durable. Sync them before relying on
+        # them.
         self._files.sync_directory(self._group)
         self._directory.sync()
         listing = self._directory.list()
@@ -111,7 +112,7 @@ class _Opening:
             self._make_first_segment(listing, manifest)
         elif not self._is_new(listing):
             raise Corrupt(MANIFEST_NAME, 0, None, "the file is missing, but the log is not empty")
-        # Last: once there is a manifest, a log without segments is a damaged one.
+        # Write the manifest last: once it exists, a log without segments counts as corrupt.
         replace_file(self._files, self._group / MANIFEST_NAME, manifest.encode(self._identity))
         return manifest
 
@@ -127,7 +128,7 @@ class _Opening:
         listing.leftovers.clear()
 
     def _is_new(self, listing: Listing) -> bool:
-        """Whether a crash came between making the first segment and the manifest."""
+        """Return whether a crash happened between creating the first segment and the manifest."""
         return (
             listing.logs == {1: SEGMENT_HEADER_BYTES} and not listing.snapshots and not listing.offset_indexes
         )
@@ -159,7 +160,7 @@ class _Opening:
             # Both are written only after the segment of that base is durable.
             if base not in listing.logs:
                 raise Corrupt(file_name(base, "log"), 0, base, "the segment's log file is missing")
-        if bases[-1] in listing.offset_indexes:  # and a view only when another segment has begun
+        if bases[-1] in listing.offset_indexes:  # and an offset index only when another segment has begun
             name = file_name(bases[-1], "view")
             raise Corrupt(
                 name,

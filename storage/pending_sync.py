@@ -14,14 +14,14 @@ class PendingSync:
     """
 
     def __init__(self, segment: ActiveSegment, target: int, position: int) -> None:
-        self.segment = segment  # held: its file stays open whatever the log does meanwhile
+        self.segment = segment  # keeps the file open, whatever the log does meanwhile
         self.target = target  # raft index
         self.position = position  # in the segment's file
         self.is_done = False
         self.error: SyncFailed | None = None
 
     def run(self) -> None:
-        """Make everything durable. Raises SyncFailed."""
+        """Sync the segment. Raises SyncFailed."""
         segment = self.segment
         try:
             if segment.predecessor is not None:

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from quorumlog.proto.checksum import Buffer
 
 _ZEROS: Final = bytes(1 << 20)
-# The errors of file systems that do not know F_FULLFSYNC: they have nothing better than fsync.
+# The errors of file systems without F_FULLFSYNC, on which fsync is the best available.
 _NOT_KNOWN: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY})
 
 
@@ -24,7 +24,7 @@ class Platform(Protocol):
     """The platform-specific file operations. storage.files.File specifies each of them."""
 
     def fdatasync(self, descriptor: int) -> None:
-        """Make the bytes durable, and the size if the bytes need it."""
+        """Make the data durable, along with the size if it is needed to read the data."""
 
     def fsync(self, descriptor: int) -> None:
         """Make bytes and size durable."""
@@ -36,7 +36,7 @@ class Platform(Protocol):
         """Drop clean pages from the cache."""
 
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], position: int) -> int:
-        """Write buffers one after another; return how many bytes were taken."""
+        """Write buffers consecutively, and return the number of bytes written."""
 
     def is_linked(self, descriptor: int) -> bool:
         """Return whether the file still has a name."""
@@ -49,23 +49,18 @@ class Linux:
     """Uses the native Linux system calls."""
 
     def fdatasync(self, descriptor: int) -> None:
-        """See Platform."""
         os.fdatasync(descriptor)
 
     def fsync(self, descriptor: int) -> None:
-        """See Platform."""
         os.fsync(descriptor)
 
     def allocate(self, descriptor: int, position: int, size: int) -> None:
-        """See Platform."""
         os.posix_fallocate(descriptor, position, size)
 
     def forget_cache(self, descriptor: int) -> None:
-        """See Platform."""
         os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], position: int) -> int:
-        """See Platform."""
         return os.pwritev(descriptor, buffers, position)
 
     def is_linked(self, descriptor: int) -> bool:
@@ -78,7 +73,6 @@ class Linux:
         return os.fstat(descriptor).st_nlink > 0
 
     def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
-        """See Platform."""
         buffer = bytearray(size)
         try:
             count = os.preadv(descriptor, (buffer,), position, os.RWF_NOWAIT)
@@ -94,11 +88,9 @@ class PlainPosix:
         self._full_sync: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 
     def fdatasync(self, descriptor: int) -> None:
-        """See Platform."""
         self.fsync(descriptor)
 
     def fsync(self, descriptor: int) -> None:
-        """See Platform."""
         if self._full_sync is not None:
             try:
                 fcntl.fcntl(descriptor, self._full_sync)
@@ -110,7 +102,10 @@ class PlainPosix:
         os.fsync(descriptor)
 
     def allocate(self, descriptor: int, position: int, size: int) -> None:
-        """Write zeros: a file that is only made longer has no space, and a write to a map of it kills."""
+        """Write zeros.
+
+        Merely extending a file allocates nothing, and a write to its map could kill the process.
+        """
         before = os.fstat(descriptor).st_size
         at, end = before, position + size
         try:
@@ -121,23 +116,22 @@ class PlainPosix:
             raise
 
     def forget_cache(self, descriptor: int) -> None:
-        """There is no way to do it: the next read may come from the cache."""
+        """Do nothing: POSIX cannot drop cached pages, so the next read may come from the cache."""
 
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], position: int) -> int:
-        """Join the buffers: one write more costs more than a copy."""
+        """Join the buffers and write them once, because a copy is cheaper than another write."""
         return os.pwrite(descriptor, b"".join(buffers), position)
 
     def is_linked(self, descriptor: int) -> bool:
-        """See Platform."""
         return os.fstat(descriptor).st_nlink > 0
 
     def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
-        """There is no way to ask."""
+        """Return None: POSIX cannot query the page cache."""
         return None
 
 
 def has_linux_calls() -> bool:
-    """Return whether this system has all that Linux has."""
+    """Return whether this system has all the calls that the Linux class uses."""
     return all(hasattr(os, name) for name in ("fdatasync", "posix_fallocate", "posix_fadvise", "pwritev"))
 
 

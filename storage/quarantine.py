@@ -1,8 +1,8 @@
-"""Quarantine: a quarantine for corrupt sealed files, which the log does not serve until they are repaired.
+"""Quarantine for corrupt sealed files, which the log does not serve until they are repaired.
 
-A fence covers a whole log file: one bad frame makes the entire file suspect, and a peer can send an intact
-copy. A fenced index or snapshot is ignored, and a fenced offset index is not opened. A fence never truncates
-or deletes anything.
+A log file is quarantined as a whole: one bad frame makes the entire file suspect, and a peer can send an
+intact copy. A quarantined index or snapshot is ignored, and a quarantined offset index is not opened.
+Quarantine never truncates or deletes anything.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from quorumlog.storage.errors import Corrupt, Unreadable
 
-# Places to remember. More would only repeat that the disk is dying.
+# The number of corrupt locations to remember. More would only confirm that the disk is failing.
 MAX_CORRUPTIONS = 1000
 
 _NAME = re.compile(r"([0-9]{20})\.(log|index|view|state|data)")
@@ -24,7 +24,7 @@ _NAME = re.compile(r"([0-9]{20})\.(log|index|view|state|data)")
 class SealedFile(NamedTuple):
     """A file of a sealed segment, or an archive file."""
 
-    base: int  # of an archive file its sum
+    base: int  # for an archive file, its content hash
     suffix: str  # "log", "index", "view" or "state"; "data": an archive file
 
     @property
@@ -34,7 +34,7 @@ class SealedFile(NamedTuple):
 
     @classmethod
     def named(cls, name: str) -> SealedFile | None:
-        """Return the file of that name; None if it is none of these."""
+        """Parse a file name. Return None if it is not that of a sealed file."""
         match = _NAME.fullmatch(name)
         return None if match is None else cls(int(match[1]), match[2])
 
@@ -42,8 +42,8 @@ class SealedFile(NamedTuple):
 class Quarantine:
     """The corruption found so far and the quarantined files. Thread-safe; queries take no lock.
 
-    - `corruption` lists each corrupt location once, up to a limit.
-    - Only sealed files are fenced. The log itself handles corruption in the others.
+    - `corruptions` lists each corrupt location once, up to a limit.
+    - Only sealed files are quarantined. The log itself handles corruption in the others.
     """
 
     def __init__(self, corruption: list[Corrupt], is_sealed: Callable[[SealedFile], bool]) -> None:
@@ -57,11 +57,11 @@ class Quarantine:
 
     @property
     def quarantined(self) -> MappingProxyType[SealedFile, Corrupt]:
-        """The fenced files, each with the damage that was found first."""
+        """The quarantined files, each with the first corruption that was found in it."""
         return self._quarantined
 
     def report(self, corruption: Corrupt) -> None:
-        """Remember damage, and fence the file if it is a sealed one."""
+        """Remember corruption, and quarantine the file if it is a sealed one."""
         if isinstance(corruption, Unreadable):
             return
         file = SealedFile.named(corruption.file)
@@ -81,7 +81,7 @@ class Quarantine:
             self.corruptions.append(corruption)
 
     def check(self, base: int, suffix: str) -> None:
-        """Raise Corrupt if the file is fenced."""
+        """Raise Corrupt if the file is quarantined."""
         if self._quarantined and (corruption := self._quarantined.get(SealedFile(base, suffix))) is not None:
             # A new exception each time: a handler adds its own traceback.
             raise Corrupt(
@@ -89,23 +89,26 @@ class Quarantine:
             )
 
     def lift(self, file: SealedFile) -> None:
-        """The file is whole again."""
+        """Release a file that is intact again."""
         with self._lock:
             self._keep(lambda each: each != file)
 
     def forget(self, base: int) -> None:
-        """The files of segment `base` are gone."""
+        """Release the deleted files of segment `base`."""
         with self._lock:
             self._keep(lambda each: each.base != base)
 
     def clear(self) -> None:
-        """The log was replaced: forget its fences and its damage. Archive files stay, and so do theirs."""
+        """Forget all corruption after the log was replaced, except in archive files, which remain."""
         with self._lock:
             self._keep(lambda each: each.suffix == "data")
             self.corruptions[:] = self._quarantined.values()
 
     def _keep(self, is_kept: Callable[[SealedFile], bool]) -> None:
-        """Lift the other fences. If there are none, keep the mapping: a new one would look like a change."""
+        """Release all other files.
+
+        If there are none, keep the same mapping: a new one would signal a change.
+        """
         kept = {each: why for each, why in self._quarantined.items() if is_kept(each)}
         if len(kept) < len(self._quarantined):
             self._quarantined = MappingProxyType(kept)

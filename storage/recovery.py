@@ -32,14 +32,12 @@ from quorumlog.storage.watermark import ReadSlots, Watermark, decode_stamp
 class Recovery:
     """The findings of opening a log."""
 
-    is_clean: bool = False  # it had been closed: nothing was scanned
+    is_clean: bool = False  # the log was closed cleanly, so nothing was scanned
     entries: int = 0  # in the last segment
     cut_bytes: int = 0  # torn, never acknowledged
-    quarantined: list[Corrupt] = field(
-        default_factory=list
-    )  # not to be served; not empty: do not start on this
+    quarantined: list[Corrupt] = field(default_factory=list)  # if not empty, the node must not start
     notes: list[str] = field(default_factory=list)  # repairs that were made
-    copied: str = ""  # why the last segment is a copy of the file that it was; empty: it is that one
+    copied: str = ""  # why the last segment appears to be a copy; empty if it does not
 
 
 class LastSegment:
@@ -53,7 +51,7 @@ class LastSegment:
         covered_index: int,
         recovery: Recovery,
     ) -> None:
-        """`covered_index` is the last entry that a state file covers. Raises Corrupt or CannotOpen."""
+        """`covered_index` is the last entry that a snapshot covers. Raises Corrupt or CannotOpen."""
         self._directory = directory
         self._base = base
         self._covered = covered_index
@@ -76,9 +74,9 @@ class LastSegment:
             raise Corrupt(self._name, SYNCED_SLOT_POSITIONS[0], None, reason)
 
     def open(self, options: LogOptions) -> ActiveSegment:
-        """Return the segment, with room for as much as `options` say if the disk has it.
+        """Return the segment, preallocated to the size in `options` if the disk has space.
 
-        Raises SyncFailed, or NoSpace if there is not even room for an index.
+        Raises SyncFailed, or NoSpace if even the index does not fit.
         """
         active = self._as_closed() or self._as_found(options.segment_entries)
         self._recovery.entries = active.index.count
@@ -101,7 +99,7 @@ class LastSegment:
         return self._segment(index, self._size, self._size, last_term, index.chain)
 
     def _ends_as(self, index: Index) -> bool:
-        """Whether the file's last frame is the index's last entry."""
+        """Return whether the file's last frame is the index's last entry."""
         if not index.count:
             return self._size == SEGMENT_HEADER_BYTES and index.chain == self._header.previous_chain
         position, size, _ = index.slot(index.last)
@@ -137,13 +135,13 @@ class LastSegment:
         self._file.forget_cache()
 
     def _record_durable(self, active: ActiveSegment) -> None:
-        """From now on a bad frame among these is damage, even if nothing is ever appended here again."""
+        """Record these entries as durable, so that a bad frame among them counts as corruption."""
         active.watermark.raise_to(active.store.end)
         active.watermark.record()
         active.sync_data()
 
     def _index_of(self, found: ScanResult, capacity: int) -> Index:
-        """Write a new index over the old one, which has its space."""
+        """Rebuild the index in place, reusing the old file's disk space."""
         path = self._directory.file(self._base, "index")
         is_there = self._directory.files.exists(path)
         file = self._directory.files.open(path, create=not is_there)
@@ -171,7 +169,7 @@ def _last(found: ScanResult) -> tuple[int, int]:
 
 
 def preallocate(active: ActiveSegment, options: LogOptions) -> None:
-    """Preallocate; a full disk is not an error yet: an append will say so."""
+    """Preallocate the segment. A full disk is ignored here; the next append reports it."""
     try:
         active.store.allocate(options.segment_bytes)
         active.index.reserve(options.segment_entries - active.index.count)
@@ -180,9 +178,9 @@ def preallocate(active: ActiveSegment, options: LogOptions) -> None:
 
 
 def announce_last(directory: SegmentDirectory, base: int) -> None:
-    """Have segment `base`, the last but one, say that another follows, if a crash came before it did.
+    """Mark the second-to-last segment `base` FOLLOWED, in case a crash prevented that.
 
-    Raises SyncFailed or OSError. The scrub reports a page that cannot be read.
+    An unreadable header page is left for the scrub to report. Raises SyncFailed or OSError.
     """
     file = directory.files.open(directory.file(base, "log"))
     slots = ReadSlots(file.pread(SEGMENT_HEADER_BYTES, 0), base)

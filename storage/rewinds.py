@@ -17,12 +17,12 @@ Rewinds: TypeAlias = Sequence[tuple[int, int]]
 
 
 def rewound_ms(rewinds: Rewinds, raft_index: int, time_ms: int) -> int:
-    """Return the time that counts for an entry that was stored with `time_ms`."""
+    """Return the effective time of an entry that was stored with `time_ms`."""
     return next((min(time_ms, to_ms) for index, to_ms in rewinds if raft_index < index), time_ms)
 
 
 def rewound(rewinds: Rewinds, row: BatchRow) -> BatchRow:
-    """Return a stored row with the append time that counts."""
+    """Return a stored row with its effective append time."""
     if not rewinds:
         return row
     return row._replace(append_time_ms=rewound_ms(rewinds, row.raft_index, row.append_time_ms))

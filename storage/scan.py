@@ -11,7 +11,7 @@ from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, S
 from quorumlog.storage.frame import BadFrame, FrameHeader, check_link, parse_header
 from quorumlog.storage.segment_header import SegmentHeader
 
-# Large enough to make the calls cheap, small enough not to show in a node's memory.
+# Large enough to amortize system calls, and small enough to be negligible in a node's memory.
 WINDOW_BYTES = 1024 * 1024
 
 
@@ -23,7 +23,7 @@ class ScanResult:
     last_term: int
     last_chain: int
     slots: list[tuple[int, int, int]] = field(default_factory=list)  # position, size, term of each frame
-    corruptions: list[Corrupt] = field(default_factory=list)  # below the fence
+    corruptions: list[Corrupt] = field(default_factory=list)  # found before `synced_end`
 
 
 class Window:
@@ -36,7 +36,7 @@ class Window:
         self._data = b""
 
     def at(self, position: int, size: int) -> tuple[bytes, int]:
-        """Return bytes that hold `size` of them from `position` on (fewer at the end), and where in them."""
+        """Return a buffer with `size` bytes from `position` (fewer at the end), and their offset in it."""
         offset = position - self._start
         if offset < 0 or offset + size > len(self._data):
             rest = max(0, self._size - position)
@@ -51,8 +51,8 @@ def scan(
 ) -> ScanResult:
     """Read frames from the start. A bad one before `synced_end` is corrupt; a later one ends the log.
 
-    A frame below the fence whose header is good but whose payload is not is fenced, and the scan goes on
-    behind it; after a bad header the next frame cannot be found, and the scan ends.
+    If only the payload of a synced frame is bad, the scan records it and continues. A bad header ends the
+    scan, because the next frame cannot be found.
     """
     found = ScanResult(SEGMENT_HEADER_BYTES, header.previous_term, header.previous_chain)
     window = Window(file, size)
@@ -94,7 +94,7 @@ def _has_payload(window: Window, position: int, frame: FrameHeader) -> bool:
 
 
 def count_nonzero_tail(file: File, start: int, size: int) -> int:
-    """Return how many bytes from `start` on there are up to the last one that is not zero."""
+    """Return the number of bytes from `start` through the last non-zero byte."""
     last = start
     for position in range(start, size, WINDOW_BYTES):
         kept = file.pread(min(WINDOW_BYTES, size - position), position).rstrip(b"\0")

@@ -59,12 +59,12 @@ class Scrub:
 
     @property
     def progress(self) -> ScrubProgress:
-        """How far it has come."""
+        """The progress of this pass."""
         total = self._log.sealed_bytes
         return ScrubProgress(self._base, min(self._bytes_done, total), total, self._found)
 
     def step(self, budget: int) -> int:
-        """Go on for about so much (bytes; see check.py), or to the end; return the cost."""
+        """Continue for about `budget` bytes (see check.py), or to the end, and return the actual cost."""
         spent = 0
         while spent < budget and not self.is_done:
             cost = next(self._steps, None)
@@ -123,7 +123,7 @@ class Scrub:
         except (OutOfLog, Unreadable):  # the next walk checks a file that cannot be opened now
             return None
         except Corrupt as corruption:
-            # While it was read it may have been cut, or dropped: then it is simply not there any more.
+            # A truncation or retention may have removed the file during the read, which is not corruption.
             if truncations == log.truncations and truncations % 2 == 0 and log.has_file(file):
                 self._found += 1
                 log.report(corruption)

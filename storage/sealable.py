@@ -15,5 +15,6 @@ class Sealable:
     base: int  # raft index of the segment's first entry
     offset_index: ActiveOffsetIndex  # frozen: nothing is added to it any more
     next_base: int  # of the segment that follows
-    # Makes the state as of next_base - 1, whatever is applied meanwhile; None: this roll has none.
+    # Builds the snapshot as of next_base - 1, unaffected by later entries. Returns None if this roll has
+    # none.
     snapshot: Callable[[], bytes | None]

@@ -30,7 +30,7 @@ from quorumlog.storage.offset_index import ANY_TIMESTAMP, BatchRow, PartitionKey
 
 _BLOCK_ROWS = 128  # of a mapped file, that share a checksum in memory
 _BLOCK_BYTES = _BLOCK_ROWS * OFFSET_INDEX_ROW.size
-_INLINE_BYTES = 128 << 10  # a larger read is worth a change of threads, even from the page cache
+_INLINE_BYTES = 128 << 10  # a larger read is worth a thread switch, even from the page cache
 
 _Answer = TypeVar("_Answer")
 
@@ -50,7 +50,10 @@ class _MappedTables(Tables):
     def __init__(
         self, tables: Tables, sums: array[int], place: tuple[str, int], read: Callable[[int, int], object]
     ) -> None:
-        """`sums`: of the blocks of rows. `place`: name of the file, and position in the view."""
+        """`sums` are the checksums of the blocks of rows.
+
+        `place` is the file name and the tables' position.
+        """
         super().__init__(tables.first_offset, tables.rows, tables.numbers)
         self._place = place
         self._sums = sums
@@ -123,7 +126,7 @@ class OffsetIndexHeader(NamedTuple):
         return self.partitions * (OFFSET_INDEX_DIRECTORY.size + timestamp_bytes)
 
     def split_directory(self, data: bytes, name: str) -> tuple[bytes, bytes]:
-        """Check those bytes, and return the directory and the timestamps. Raises Corrupt."""
+        """Verify these bytes, and split them into the directory and the timestamps. Raises Corrupt."""
         size = self.partitions * OFFSET_INDEX_DIRECTORY.size
         parts = data[:size], data[size:]
         for crc, actual in zip((self.directory_crc, self.timestamps_crc), map(crc32c, parts), strict=True):
@@ -151,9 +154,9 @@ class SealedOffsetIndex:
         report: Callable[[Corrupt], None] | None = None,
         mapped_from: tuple[File, int] | None = None,
     ) -> None:
-        """Read the file's bytes; `name` is its name. Raises Corrupt or UnknownVersion.
+        """Verify the header and directory of the file `name`. Raises Corrupt or UnknownVersion.
 
-        `report` gets damage that is found later. `mapped_from`: the file and position of `data`.
+        Corruption found later goes to `report`. `mapped_from` is the file and position of `data`.
         """
         self.loader: Loader | None = None  # if set, lookups may raise Cold, and belong to its thread
         self._report = report
@@ -204,14 +207,14 @@ class SealedOffsetIndex:
         return (each[:3] for each in self.extents())
 
     def extents(self) -> Iterator[tuple[PartitionKey, int, int, int]]:
-        """As `ends`, with an upper bound of the timestamps in the partition's rows."""
+        """Like `ends`, but also yield an upper bound of each partition's timestamps."""
         for slot, entry in enumerate(OFFSET_INDEX_DIRECTORY.iter_unpack(self._directory)):
             if entry[2]:
                 largest_ms = self._largest_ms[slot] if self._largest_ms else ANY_TIMESTAMP
                 yield entry[:2], entry[4], entry[7] or self._ask(slot, Tables.body_bytes), largest_ms
 
     def first_offset(self, topic_id: int, partition: int) -> int | None:
-        """Return where the partition's part in this segment begins; None if it did not exist."""
+        """Return the partition's first offset in this segment, or None if the partition did not exist."""
         slot = self._find(topic_id, partition)
         return None if slot is None else self._entry(slot)[3]
 
@@ -223,9 +226,10 @@ class SealedOffsetIndex:
     def rows(
         self, topic_id: int, partition: int, offset: int, max_bytes: int, max_rows: int
     ) -> list[BatchRow]:
-        """Return the batches from the one that holds `offset` on; none if it is not in this view.
+        """Return this segment's batches, starting with the one that holds `offset`.
 
-        `max_bytes` limits the bodies together, but at least one batch is returned. Raises Corrupt.
+        `max_bytes` limits the total body size, but at least one batch is returned if the offset is in the
+        segment. Raises Corrupt.
         """
         slot = self._find(topic_id, partition)
         if slot is None:
@@ -244,7 +248,7 @@ class SealedOffsetIndex:
         return found
 
     def spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """See Tables.spans. The offset must be in this view. Raises Corrupt."""
+        """Return the first blocks of rows from `offset`, which must be in this segment. Raises Corrupt."""
         slot = self._find(topic_id, partition)
         return [] if slot is None else self._ask(slot, Tables.spans, offset)
 

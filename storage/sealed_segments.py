@@ -51,10 +51,11 @@ class SealedSegments:
         active: ActiveSegment,
         is_whole: Callable[[], bool] = lambda: True,
     ) -> Segment:
-        """Return the segment `bases[number]`, which is not the last.
+        """Return the sealed segment `bases[number]`.
 
-        `is_whole`: False if a truncation may have cut it by now, so that what is missing is no damage.
-        Raises Corrupt, or FileNotFoundError: dropped by retention just now, or missing.
+        `is_whole` returns False if a truncation may have shortened it, in which case missing entries are not
+        corruption. Raises Corrupt, or FileNotFoundError if the file is missing or was just deleted by
+        retention.
         """
         base = bases[number]
         with self._lock:
@@ -78,18 +79,18 @@ class SealedSegments:
         return segment
 
     def if_open(self, base: int) -> Segment | None:
-        """Return a segment that needs no opening."""
+        """Return the segment if it is already open, else None."""
         with self._lock:
             return self._find(base)
 
     def put(self, segment: Segment) -> None:
-        """Keep a segment that was the active one until now."""
+        """Cache the segment that was active until now."""
         with self._lock:
             self._changes += 1
             self._insert(segment)
 
     def drop(self, base: int) -> None:
-        """Forget a segment whose files are going."""
+        """Evict a segment whose files are being deleted or replaced."""
         with self._lock:
             self._changes += 1
             self._open.pop(base, None)
@@ -105,7 +106,7 @@ class SealedSegments:
     def reopen(
         self, bases: tuple[int, ...], number: int, active: ActiveSegment, last_term: int, last_chain: int
     ) -> ActiveSegment:
-        """Return the segment `bases[number]` for appending to, after an entry of it. Raises Corrupt."""
+        """Reopen the segment `bases[number]` for appending after one of its entries. Raises Corrupt."""
         segment = self.get(bases, number, active)
         self.drop(segment.base)
         if isinstance(segment, ActiveSegment):
@@ -169,11 +170,11 @@ class SealedSegments:
             raise
 
     def _chain_before(self, bases: tuple[int, ...], number: int, active: ActiveSegment) -> int | None:
-        """Return the chain that the segment `bases[number]` continues; None if it cannot be said."""
+        """Return the chain hash that the segment `bases[number]` continues, or None if it is unknown."""
         try:
             return self.header_of(bases, number, active).previous_chain
         except (Corrupt, FileNotFoundError):
-            # The segment before it can be read without.
+            # The previous segment is readable without it.
             return None
 
     def _load_index(self, base: int) -> Index | None:
@@ -186,7 +187,7 @@ class SealedSegments:
     def _remake_index(
         self, file: File, header: SegmentHeader, count: int, is_whole: Callable[[], bool]
     ) -> Index:
-        """Make the index from the log. All of the log was synced, so a bad frame is damage."""
+        """Rebuild the index from the log file. The whole file was synced, so a bad frame is corruption."""
         name = file_name(header.base, "log")
         size = file.size()
         found = scan(file, name, header, size, synced_end=size + 1, max_count=count)
@@ -198,14 +199,14 @@ class SealedSegments:
             try:
                 return Index(self._write_index(header.base, data), header.base, data, found.last_chain)
             except OSError:
-                # A full disk: it does in memory, and is made again at the next opening.
+                # The disk is full: use the index from memory, and rebuild it at the next open.
                 pass
         return Index(None, header.base, data, found.last_chain)
 
     def _write_index(self, base: int, data: bytes) -> File:
-        """Put an index there and return it. Raises OSError.
+        """Write an index file and return the index. Raises OSError.
 
-        Under another name first: the scrub may be reading the old file.
+        It is written under a temporary name first, because the scrub may be reading the old file.
         """
         path = self._directory.file(base, "index")
         temporary = path.with_name(path.name + ".tmp")

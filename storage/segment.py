@@ -38,7 +38,7 @@ class SegmentInfo:
 
     base: int
     last_index: int  # base - 1: it is empty
-    size_bytes: int  # of the log file, as far as it is in use
+    size_bytes: int  # the used size of the log file
     is_active: bool
 
 
@@ -67,11 +67,11 @@ class Segment:
         return self.index.last
 
     def term_at(self, index: int) -> int:
-        """Return the term of an entry that is here, without reading the log file."""
+        """Return the term of an entry in this segment, without reading the log file."""
         return self.index.slot(index)[2]
 
     def end_of(self, index: int) -> int:
-        """Return the position after entry `index`, which is here or the one before the first."""
+        """Return the position after entry `index`, which is in this segment or directly before it."""
         if index < self.base:
             return SEGMENT_HEADER_BYTES
         position, size, _ = self.index.slot(index)
@@ -92,9 +92,10 @@ class Segment:
         return frame
 
     def read_raw(self, first: int, max_bytes: int) -> tuple[bytes, int]:
-        """Read whole frames from entry `first` on in one go: as many as fit, at least one; and their count.
+        """Read whole frames from entry `first` in one call, and return their bytes and count.
 
-        Raises Corrupt; a smaller `max_bytes` returns the entries before the damage.
+        They fit into `max_bytes`, but there is at least one. Raises Corrupt; a smaller `max_bytes` returns
+        the entries before the corruption.
         """
         start, _, _ = self.index.slot(first)
         last = self.index.last_at_or_below(first, start + max_bytes)

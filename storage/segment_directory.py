@@ -20,7 +20,7 @@ class Listing:
     indexes: set[int] = field(default_factory=set)
     offset_indexes: set[int] = field(default_factory=set)
     snapshots: set[int] = field(default_factory=set)
-    archived: set[int] = field(default_factory=set)  # sums
+    archived: set[int] = field(default_factory=set)  # content hashes
     leftovers: list[str] = field(default_factory=list)  # names of unfinished files
 
     def names(self) -> list[str]:
@@ -69,7 +69,7 @@ class SegmentDirectory:
         return listing
 
     def replace(self, base: int, suffix: str, data: bytes) -> None:
-        """Put a small file there, whole or not at all, and durable on return."""
+        """Replace a small file atomically and durably."""
         replace_file(self.files, self.file(base, suffix), data)
 
     def unlink_if_there(self, base: int, suffix: str) -> None:
@@ -79,5 +79,5 @@ class SegmentDirectory:
             self.files.unlink(path)
 
     def sync(self) -> None:
-        """Make the names durable."""
+        """Sync the directory."""
         self.files.sync_directory(self.path)

@@ -22,8 +22,8 @@ def encode_snapshot(base: int, snapshot: bytes) -> bytes:
 class SnapshotHeader:
     """The header of a snapshot file."""
 
-    size: int  # of the state, in bytes
-    crc: int  # of the state
+    size: int  # of the snapshot, in bytes
+    crc: int  # of the snapshot
 
     @classmethod
     def decode(cls, data: bytes, base: int, name: str) -> SnapshotHeader:
@@ -47,7 +47,7 @@ class SnapshotHeader:
 
 
 def decode_snapshot(data: bytes, base: int, name: str) -> bytes:
-    """Return the state in the file of that name. Raises Corrupt or UnknownVersion."""
+    """Return the snapshot in the file of that name. Raises Corrupt or UnknownVersion."""
     header = SnapshotHeader.decode(data, base, name)
     snapshot = data[SNAPSHOT_HEADER_BYTES:]
     if header.size != len(snapshot):
@@ -76,7 +76,7 @@ class SnapshotFile:
         self._read = 0
 
     def read(self, position: int, size: int) -> bytes:
-        """Return so many bytes of the state, fewer at its end. Raises Corrupt."""
+        """Read `size` bytes of the snapshot, or fewer at its end. Raises Corrupt."""
         data = self._file.pread(min(size, self.size - position), SNAPSHOT_HEADER_BYTES + position)
         if position == 0:
             self._read_crc = self._read = 0  # from the beginning, again

@@ -50,7 +50,7 @@ class Spare:
 
     @property
     def is_ready(self) -> bool:
-        """Whether there are files."""
+        """Whether prepared files are available."""
         return self._files is not None
 
     def check_space(self, size: int, urgent: bool) -> None:
@@ -64,13 +64,13 @@ class Spare:
         """Make sure that files are ready, with `min_size` bytes of log. Raises NoSpace or SyncFailed."""
         with self._lock:
             if self._is_taken:
-                return  # by the log's thread, while another one prepares ahead: that can wait
+                return  # the log's thread has priority; preparing ahead can wait
             if self._files is None or self._files.allocated < min_size:
                 self._files = None
                 self._files = self._make_any(max(min_size, SEGMENT_HEADER_BYTES), urgent)
 
     def _make_any(self, min_size: int, urgent: bool) -> SpareFiles:
-        """A whole segment's worth, or if that is too much, the least that will do."""
+        """Allocate a whole segment, or only `min_size` if the disk lacks the space."""
         try:
             return self._make(
                 max(min_size, self._options.segment_bytes), self._options.segment_entries, urgent
@@ -104,7 +104,10 @@ class Spare:
         return spare
 
     def install(self, spare: SpareFiles, header: SegmentHeader) -> ActiveSegment:
-        """Give the files their names, durably, and return the segment. Raises OSError or SyncFailed."""
+        """Durably rename the files to their final names, and return the segment.
+
+        Raises OSError or SyncFailed.
+        """
         files = self._directory.files
         try:
             files.rename(self._index_path, self._directory.file(header.base, "index"))
@@ -144,7 +147,7 @@ def write_first_page(file: File, header: SegmentHeader, identity: LogIdentity) -
 
 
 def empty_segment(directory: SegmentDirectory, header: SegmentHeader, spare: SpareFiles) -> ActiveSegment:
-    """Return the segment of files that hold nothing but a header."""
+    """Return an empty active segment, from files that hold only a header."""
     return ActiveSegment(
         directory.path,
         header,

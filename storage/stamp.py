@@ -18,8 +18,8 @@ from typing import Final
 _FIELDS: Final = struct.Struct("<QQ")
 STAMP_BYTES: Final = _FIELDS.size
 
-# By the magic number that statfs gives. Tried on each: the inode and the birth time after a remount are those
-# before. Not in the list, because they invent inodes or may: FUSE, 9p, virtiofs, NFS, SMB.
+# File systems by statfs magic number. Each was tested to keep inodes and birth times across a remount. FUSE,
+# 9p, virtiofs, NFS and SMB are omitted, because they may invent inode numbers.
 FILE_SYSTEMS: Final = {
     0xEF53: "ext4",
     0x58465342: "xfs",
@@ -54,16 +54,16 @@ class Stamp:
         return f"inode {self.inode}, created {self.born_ns / 1e9:.3f}"
 
     def differs(self, other: Stamp) -> bool:
-        """Do both say something, and not the same?"""
+        """Return whether both stamps are known and differ."""
         return bool(self) and bool(other) and self != other
 
     def encode(self) -> bytes:
-        """Return 16 bytes."""
+        """Encode the stamp as 16 bytes."""
         return _FIELDS.pack(self.inode, self.born_ns)
 
     @classmethod
     def decode(cls, data: bytes) -> Stamp:
-        """Read 16 bytes."""
+        """Decode a stamp from 16 bytes."""
         return cls(*_FIELDS.unpack(data))
 
 

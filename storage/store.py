@@ -24,9 +24,9 @@ class Store:
         self.allocated = allocated  # the file's size: writing below it needs no more space
 
     def append(self, buffers: Sequence[Buffer], size: int) -> int:
-        """Write `buffers`, of `size` bytes together, at the end; return their position.
+        """Append `buffers`, of `size` bytes in total, and return their position.
 
-        Raises NoSpace with everything as it was, SyncFailed if that cannot be restored.
+        Raises NoSpace with nothing changed, or SyncFailed if a failed write cannot be undone.
         """
         position = self.end
         try:
@@ -41,7 +41,7 @@ class Store:
         return position
 
     def _write_rest(self, buffers: Sequence[Buffer], size: int, taken: int) -> None:
-        """After a short write of `taken` bytes, or for very many buffers."""
+        """Write the remainder after a short write of `taken` bytes, or of too many buffers for one call."""
         position = self.end
         while taken != size:
             if taken <= 0:
@@ -52,7 +52,7 @@ class Store:
             taken = self.file.pwritev(buffers[:MAX_BUFFERS], position)
 
     def _undo(self, error: OSError) -> None:
-        """Cut off the rest of a failed append, durably: no power loss may bring it back as an entry."""
+        """Durably truncate a failed append, so that it cannot reappear after a power loss."""
         try:
             self.file.truncate(self.end)
             self.file.fsync()
@@ -64,7 +64,7 @@ class Store:
         raise NoSpace(f"append: {error}") from error
 
     def allocate(self, size: int) -> None:
-        """Make room up to position `size`. Raises NoSpace with everything as it was."""
+        """Preallocate the file up to `size` bytes. Raises NoSpace with nothing changed."""
         if size <= self.allocated:
             return
         try:
@@ -76,7 +76,7 @@ class Store:
         self.allocated = size
 
     def cut(self, end: int) -> None:
-        """Set the end, durably, and lose the bytes behind it. Raises SyncFailed."""
+        """Durably truncate the file at `end`. Raises SyncFailed."""
         assert end <= self.end or self.allocated >= end, f"cut at {end}: behind the end {self.end}"
         try:
             self.file.truncate(end)
@@ -91,7 +91,7 @@ class Store:
 
 
 def _without(buffers: Sequence[Buffer], taken: int) -> list[Buffer]:
-    """Return the rest of `buffers` after the first `taken` bytes, which are not all."""
+    """Return what remains of `buffers` after a partial write of `taken` bytes."""
     number = 0
     while taken >= len(buffers[number]):
         taken -= len(buffers[number])

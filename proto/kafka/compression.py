@@ -1,4 +1,4 @@
-"""The compression codecs of Kafka batches. Unlike ours, their frames need not state the content size."""
+"""The compression codecs of Kafka batches. Unlike native frames, theirs may omit the content size."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ _STEP_BYTES: Final = 1 << 20
 
 @cache
 def has_all_codecs() -> bool:
-    """Say whether the packages for every Kafka codec are installed."""
+    """Return whether the packages for every Kafka codec are installed."""
     return all(find_spec(module) is not None for module in EXTRAS["compression"])
 
 
 def compress(kind: int, data: bytes) -> bytes:
-    """Return the data under a codec. Raises MissingExtra."""
+    """Compress data with a Kafka codec. Raises MissingExtra."""
     if kind == NONE:
         return data
     if kind == GZIP:
@@ -47,7 +47,7 @@ def compress(kind: int, data: bytes) -> bytes:
 
 
 def decompress(kind: int, data: bytes, limit: int) -> bytes:
-    """Return at most `limit` bytes. Raises BadBody, MissingExtra."""
+    """Decompress data to at most `limit` bytes. Raises BadBody, MissingExtra."""
     if kind == NONE:
         return data
     if kind == GZIP:

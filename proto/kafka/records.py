@@ -73,12 +73,12 @@ def head_of(body: bytes | memoryview) -> Head:
 
 
 def is_compressed(body: bytes) -> bool:
-    """Say whether the records of a body are compressed."""
+    """Return whether the records of a body are compressed."""
     return bool(body[1] & CODEC_BITS)
 
 
 def length_of(body_size: int) -> int:
-    """Return the `length` of a batch with such a body."""
+    """Return the batch's `length` field for a body of this size."""
     return PREFIX.size - _UNCOUNTED_BYTES + body_size
 
 
@@ -88,7 +88,7 @@ def prefix(base_offset: int, body_size: int, crc: int) -> bytes:
 
 
 def decode(body: bytes, limit: int = UNPACKED_BYTES_MAX) -> Records:
-    """Return the records of a body; `limit`: of their uncompressed size. Raises BadBody, MissingExtra."""
+    """Decode the records of a body, up to `limit` uncompressed bytes. Raises BadBody, MissingExtra."""
     head = head_of(body)
     if not 0 <= head.records <= RECORDS_MAX:
         raise BadBody(f"count: expected 0 to {RECORDS_MAX}, got {head.records}")
@@ -168,7 +168,7 @@ def _sized(data: bytes, at: int) -> tuple[bytes | None, int]:
 
 
 def filter_records(body: bytes, positions: Sequence[int]) -> bytes:
-    """Return a body with only some records, byte for byte, under the same codec and offsets."""
+    """Return a body with only the records at `positions`. Their bytes, offsets and codec are unchanged."""
     head, records = head_of(body), decode(body)
     starts = [0, *records.ends]
     kept = b"".join([records.unpacked[starts[each] : starts[each + 1]] for each in positions])

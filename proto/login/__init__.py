@@ -1,1 +1,1 @@
-"""Passwords and tokens: how a client presents them, and what the log keeps instead."""
+"""Passwords and tokens: how a client presents them, and the verifiers that the log stores."""

@@ -1,4 +1,4 @@
-"""The `authorization` of a request, as HTTP writes it.
+"""The `authorization` header of a request, in HTTP syntax.
 
     Basic <base64 of user:password>
     Bearer qlt.<user>.<64 hex digits>
@@ -27,7 +27,7 @@ def new_token(user: str) -> str:
 
 
 def user_of(token: str) -> str:
-    """Return the user that a token names; empty: this is not a token."""
+    """Return the user that a token names, or "" if the text is not a token."""
     match = _TOKEN.fullmatch(token)
     return match[1] if match is not None and is_name(match[1]) else ""
 

@@ -22,7 +22,10 @@ SALT_BYTES_MAX: Final = 64
 
 
 def derive(mechanism: str, password: bytes, salt: bytes, iterations: int = ITERATIONS_MAX) -> ScramVerifier:
-    """Return the verifier of a password. It takes milliseconds on purpose: keep it off the event loop."""
+    """Derive the verifier of a password.
+
+    This is deliberately slow (milliseconds): keep it off the event loop.
+    """
     name = HASHES[mechanism]
     salted = hashlib.pbkdf2_hmac(name, password, salt, iterations)
     return ScramVerifier(
@@ -35,7 +38,7 @@ def derive(mechanism: str, password: bytes, salt: bytes, iterations: int = ITERA
 
 
 def matches(verifier: ScramVerifier, password: bytes) -> bool:
-    """Return whether this is the verifier's password. The time does not reveal its iterations."""
+    """Return whether a password matches the verifier. The duration does not reveal the iteration count."""
     derived = derive(verifier.mechanism, password, verifier.salt, verifier.iterations)
     if rest := ITERATIONS_MAX - verifier.iterations:
         derive(verifier.mechanism, password, verifier.salt, rest)
@@ -43,7 +46,7 @@ def matches(verifier: ScramVerifier, password: bytes) -> bool:
 
 
 def why_invalid(verifier: ScramVerifier) -> str:
-    """Return what is wrong with a verifier; empty: nothing."""
+    """Return why a verifier is invalid, or "" if it is valid."""
     if verifier.mechanism not in HASHES:
         return f"mechanism: expected {' or '.join(HASHES)}"
     if not ITERATIONS_MIN <= verifier.iterations <= ITERATIONS_MAX:
@@ -57,7 +60,7 @@ def why_invalid(verifier: ScramVerifier) -> str:
 
 
 def proves(verifier: ScramVerifier, transcript: bytes, proof: bytes) -> bool:
-    """Return whether a client's proof for the messages so far shows that it knows the password."""
+    """Return whether a client's SCRAM proof over the transcript is valid."""
     name = HASHES[verifier.mechanism]
     signature = hmac.digest(verifier.stored_key, transcript, name)
     if len(proof) != len(signature):

@@ -18,10 +18,10 @@ from quorumlog.proto.protocol import MESSAGE_BYTES_MAX
 
 VERSION: Final = 1
 HEADER: Final = struct.Struct("<IBI")
-# Before the request of a CALL or OPEN: number of the method, flags, time to answer in ms (0: any).
+# Precedes the request of a CALL or OPEN: method number, flags, and timeout in ms (0: none).
 CALL_HEADER: Final = struct.Struct("<BBI")
 ROOM: Final = struct.Struct("<I")
-NO_FORWARD: Final = 1  # flag: a node that does not lead refuses the request, it does not forward it
+NO_FORWARD: Final = 1  # flag: a follower rejects the request instead of forwarding it
 
 PAYLOAD_BYTES_MAX: Final = MESSAGE_BYTES_MAX + CALL_HEADER.size
 
@@ -29,18 +29,18 @@ PAYLOAD_BYTES_MAX: Final = MESSAGE_BYTES_MAX + CALL_HEADER.size
 class Kind(IntEnum):
     """The type of a frame."""
 
-    HELLO = 1  # client: a WireHello, with the node and cluster that it expects; node: empty, welcome
+    HELLO = 1  # client: a WireHello with the expected node and cluster; node: empty, to accept
     CALL = 2  # client: a request that has one response
     OPEN = 3  # client: a stream, with its request if it has only one
     MESSAGE = 4  # both: a message of a stream
-    ROOM = 5  # both: the other side may send so many bytes of messages more
-    END = 6  # both: no more messages; of a node: the stream ended well
-    CANCEL = 7  # client: the call is of no interest any more
-    RESPONSE = 8  # node: to a CALL
+    ROOM = 5  # both: a window update; the other side may send this many more bytes
+    END = 6  # both: no more messages; from a node, the stream succeeded
+    CANCEL = 7  # client: cancels the call
+    RESPONSE = 8  # node: the response to a CALL
     REFUSED = 9  # node: a Failure; it ends the call
-    ACCEPTED = 10  # node: it takes the stream; a message may be long in coming
-    LEADER = 11  # node: id and address of the leader that it knows, whenever that is another one
-    PING = 12  # client: are you there?
+    ACCEPTED = 10  # node: the stream is accepted; its first message may come much later
+    LEADER = 11  # node: id and address of the leader, sent whenever the leader changes
+    PING = 12  # client: keepalive
     PONG = 13  # node
 
 
@@ -65,7 +65,7 @@ class Splitter:
     def __init__(self) -> None:
         self.limit = PAYLOAD_BYTES_MAX
         self._rest = bytearray()
-        self._needed = 0  # for the frame that `_rest` begins
+        self._needed = 0  # bytes needed to complete the frame that `_rest` begins
 
     def feed(self, data: bytes | memoryview) -> list[Frame]:
         """Return the frames that are complete now. Raises BadFrame."""

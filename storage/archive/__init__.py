@@ -1,7 +1,7 @@
 """The archive: per-topic files that hold older records.
 
 All topics share the log, so an obsolete record is retained as long as its segment is needed. When that wastes
-too much space, or when a topic is compacted, the topic's older records are rewritten ("condensed") into
+too much space, or when a topic is compacted, the topic's older records are rewritten into
 archive files. Reads then use those files, and the segments can be deleted once no other topic needs them.
 
     order.py          a rewrite request and its result

@@ -1,6 +1,6 @@
 """The rewrite process: python -m quorumlog.storage.archive GROUP BYTES_PER_S.
 
-It reads one order per line from stdin, up to an empty line, and writes one outcome per line to stdout. It
+It reads one request per line from stdin, up to an empty line, and writes one outcome per line to stdout. It
 exits when stdin closes, because the caller no longer waits for the result.
 """
 
@@ -21,11 +21,11 @@ from quorumlog.storage.files import OsFiles
 from quorumlog.storage.segment_directory import SegmentDirectory
 
 NICE: Final = 10
-_PAUSE_S: Final = 0.05  # shorter ones add up first
+_PAUSE_S: Final = 0.05  # shorter pauses are accumulated
 
 
 def main() -> None:
-    """Carry out the orders."""
+    """Execute the rewrite requests from stdin."""
     group, bytes_per_s = Path(sys.argv[1]), int(sys.argv[2])
     os.nice(NICE)
     orders = [RewriteRequest.from_json(line) for line in iter(lambda: sys.stdin.readline().strip(), "")]

@@ -29,16 +29,16 @@ SUFFIX: Final = "data"
 
 
 def archive_file(sum_: int) -> SealedFile:
-    """Return the archive file of that sum."""
+    """Return the SealedFile for the archive file with this content hash."""
     return SealedFile(sum_, SUFFIX)
 
 
 class Differences(NamedTuple):
     """The differences between the local files and the replicated list of files."""
 
-    lacking: Set[int]  # they have not arrived yet
-    unlisted: Set[int]  # they are here, and no topic names them
-    named_index: int  # of the newest entry that names files; 0: there is none
+    lacking: Set[int]  # listed files that have not arrived yet
+    unlisted: Set[int]  # local files that no topic lists
+    named_index: int  # raft index of the newest entry that lists files; 0 if there is none
 
 
 class Archive:
@@ -49,24 +49,25 @@ class Archive:
     """
 
     def __init__(self, directory: SegmentDirectory, quarantine: Quarantine) -> None:
-        """`directory` need not exist. Of the files there it knows what `look` has found."""
-        self.topics: Mapping[int, ArchivedTopic] = {}  # the state machine's
-        self.missing: frozenset[SealedFile] = frozenset()  # that this node needs, and has to get
+        """`directory` need not exist. Call `look` to discover its files."""
+        self.topics: Mapping[int, ArchivedTopic] = {}  # owned by the state machine
+        self.missing: frozenset[SealedFile] = frozenset()  # files that this node must fetch
         self.directory = directory
         self.origins: dict[int, tuple[int, int]] = {}  # BatchFile.origin of the files that were ever opened
         self._quarantine = quarantine
         self._here: set[int] = set()
-        self._differences: Differences | None = None  # None: the files here have changed since
-        self._compared: Mapping[int, ArchivedTopic] = {}  # `topics`, as `_differences` knows them
+        # None if the local files have changed since it was computed.
+        self._differences: Differences | None = None
+        self._compared: Mapping[int, ArchivedTopic] = {}  # the `topics` that `_differences` was computed from
         self._open: OrderedDict[int, BatchFile] = OrderedDict()
-        self._repairs = 0  # part of a read's key: a file that was opened before its repair is not kept
+        self._repairs = 0  # part of a read's key, so that a file opened before its repair is not cached
         self.loader = Loader()
         self.catalogue = ArchiveCatalogue(
             lambda file: self._opened(file).offset_index, self._is_usable, self.loader
         )
 
     def look(self) -> None:
-        """Find the files that are here, and remove unfinished ones. Raises OSError."""
+        """Scan the directory for archive files, and remove unfinished ones. Raises OSError."""
         try:
             listing = self.directory.list()
         except FileNotFoundError:
@@ -77,7 +78,7 @@ class Archive:
         self._unlink(listing.leftovers)
 
     def remove_unfinished(self, mark: str) -> None:
-        """Remove unfinished files with a mark, in any thread. Raises OSError."""
+        """Remove the unfinished files with this mark. Any thread may call this. Raises OSError."""
         self._unlink(name for name in self.directory.list().leftovers if mark in name)
 
     def _unlink(self, names: Iterable[str]) -> None:
@@ -96,7 +97,7 @@ class Archive:
             self._require(file)
 
     def end(self, topic_id: int, partition: int) -> int:
-        """Return the offset from which on a partition is read from the log. Raises NotHere, Corrupt."""
+        """Return the offset at which a partition continues in the log. Raises NotHere, Corrupt."""
         if topic_id not in self.topics:
             return 0
         self.require_all(topic_id)
@@ -120,9 +121,10 @@ class Archive:
     def rows(
         self, topic_id: int, partition: int, offset: int, max_bytes: int, max_rows: int
     ) -> list[tuple[BatchFile, BatchRow]]:
-        """Return batches from the one that holds `offset` on, or the first after it; none if there is none.
+        """Return the batches starting with the one that holds `offset`, or else the first after it.
 
-        `max_bytes` limits the bodies together, but at least one batch is returned. Raises NotHere, Corrupt.
+        `max_bytes` limits the total body size, but at least one batch is returned if there is any. Raises
+        NotHere, Corrupt.
         """
         while file := self.file_at(topic_id, partition, offset):
             begins = file.offset_index.first_offset(topic_id, partition) or 0
@@ -154,7 +156,7 @@ class Archive:
         self._quarantine.check(sum_, SUFFIX)
 
     def _opened(self, sum_: int) -> BatchFile:
-        """Open a file, in any thread."""
+        """Open a file. Any thread may call this."""
         path = self.directory.file(sum_, SUFFIX)
         try:
             with opening_to_read(path.name):
@@ -171,7 +173,7 @@ class Archive:
         return file
 
     def read_origins(self, sums: Iterable[int]) -> None:
-        """Add files to `origins`, in any thread. A corrupt one is fenced instead."""
+        """Add files to `origins`, and quarantine any that are corrupt. Any thread may call this."""
         for each in sums:
             with suppress(Corrupt, NotHere):
                 self._opened(each)
@@ -180,12 +182,12 @@ class Archive:
 
     @property
     def here(self) -> Set[int]:
-        """The files that are here."""
+        """The archive files on this node."""
         return self._here
 
     @property
     def differences(self) -> Differences:
-        """Files that are lacking here, or of no use. It looks at all files only after a change."""
+        """The missing and the unlisted files. They are recomputed only after a change."""
         found = self._differences
         if found is None or self._compared != self.topics:
             listed = {file for topic in self.topics.values() for file in topic.all_files}
@@ -196,21 +198,21 @@ class Archive:
 
     @property
     def lacks_any(self) -> bool:
-        """Has a file that all nodes have agreed upon not arrived here yet?"""
+        """Whether a file in the replicated list has not arrived on this node yet."""
         return bool(self.differences.lacking)
 
     def prepare(self) -> None:
-        """Make the directory, if there is none. Raises OSError."""
+        """Create the directory if it does not exist. Raises OSError."""
         self.directory.files.make_directory(self.directory.path)
 
     def take_in(self, rewritten: RewriteResult) -> None:
-        """Give new files their names; the directory is still to be synced. Raises OSError."""
+        """Rename new files to their final names. The caller must sync the directory. Raises OSError."""
         name_files(self.directory, rewritten.names, rewritten.files)
         for file in rewritten.files:
             self.found(file)
 
     def take_in_all(self, orders: Sequence[RewriteRequest], outcomes: Sequence[Outcome]) -> None:
-        """Take in the files of the topics whose orders have all succeeded. Raises OSError."""
+        """Adopt the new files of each topic whose requests all succeeded. Raises OSError."""
         pairs = list(zip(orders, outcomes, strict=True))
         failed = {order.topic_id for order, outcome in pairs if not isinstance(outcome, RewriteResult)}
         for order, outcome in pairs:
@@ -218,14 +220,14 @@ class Archive:
                 self.take_in(outcome)
 
     def found(self, sum_: int) -> None:
-        """A file has got its name."""
+        """Register a file that now has its final name."""
         self._here.add(sum_)
         self.catalogue.found(sum_)
         self._differences = None
         self.missing -= {archive_file(sum_)}
 
     def forget(self, sums: Sequence[int]) -> None:
-        """These files are about to be removed."""
+        """Unregister files that are about to be removed."""
         self.catalogue.forget(sums)
         self._differences = None
         for each in sums:
@@ -235,7 +237,7 @@ class Archive:
             self._quarantine.forget(each)
 
     def remove(self, sums: Iterable[int]) -> None:
-        """Remove files that were forgotten, in any thread. Raises SyncFailed."""
+        """Delete files after `forget`. Any thread may call this. Raises SyncFailed."""
         try:
             for each in sums:
                 self.directory.unlink_if_there(each, SUFFIX)
@@ -243,14 +245,14 @@ class Archive:
         except OSError as error:
             raise SyncFailed(f"removing archive files: {error}") from error
 
-    # Checks and copies, as Log has them for the files of segments
+    # Checks and copies, with the same interface as Log has for segment files
 
     def has_file(self, file: SealedFile) -> bool:
-        """Whether there should be such a file."""
+        """Return whether the file is expected to exist."""
         return file.base in self._here
 
     def begin_check(self, file: SealedFile, copy: File | None = None) -> FileCheck:
-        """Return the check of a file, or of a copy that is to take its place. Raises Corrupt."""
+        """Start verifying a file, or a copy that will replace it. Raises Corrupt."""
         path = self.directory.file(file.base, SUFFIX)
         try:
             with opening_to_read(file.name):
@@ -269,7 +271,7 @@ class Archive:
         return Copy(self.directory, file)
 
     def install_copy(self, copy: Copy, _checked: object = None) -> None:
-        """Give a copy that is checked and synced its name. Raises NoSpace or SyncFailed."""
+        """Rename a verified and synced copy to its final name. Raises NoSpace or SyncFailed."""
         try:
             copy.rename()
         except OSError as error:
@@ -279,7 +281,7 @@ class Archive:
         self.found(copy.file.base)
 
     def release_from_quarantine(self, file: SealedFile) -> None:
-        """The file has passed a check from end to end: open it again for the next reader."""
+        """Release a file that has passed a full check. The next reader reopens it."""
         self._open.pop(file.base, None)
         self._repairs += file in self._quarantine.quarantined
         self._quarantine.lift(file)
@@ -287,13 +289,13 @@ class Archive:
 
 
 def no_archive() -> Archive:
-    """Return an archive without files, for views that no one reads."""
+    """Return an empty archive, for offset indexes that are never read."""
     nowhere = SegmentDirectory(OsFiles(), Path())
     return Archive(nowhere, Quarantine([], lambda _: False))
 
 
 def _check_sum(source: Source, expected: int) -> Steps:
-    """Compare a file with its name. Raises Corrupt."""
+    """Verify that a file's content hash matches its name. Raises Corrupt."""
     sum_, position = new_archive_sum(), 0
     while data := source.read(position, PIECE_BYTES):
         sum_.update(data)

@@ -27,21 +27,22 @@ class ArchivedTopic(NamedTuple):
     """A topic's archive files. Each partition's records ascend in the order of the files."""
 
     next_base: int  # records in segments before this one are in the files
-    files: tuple[int, ...]  # each named by a sum over its bytes
+    files: tuple[int, ...]  # content hashes, which are also the files' names
     sizes: tuple[int, ...]  # in bytes
-    raft_index: int  # of the entry that says so
+    raft_index: int  # of the entry that recorded this list
     records: int = 0  # in all files
-    tombstones: int = 0  # among them
-    # Tombstones before this entry have stood alone since then: of their keys no older value is left.
+    tombstones: int = 0  # included in `records`
+    # Tombstones before this raft index have been the only record of their key since `alone_since`.
     alone_before: int = 0
     alone_since_ms: int = 0
     alone_since: int = 0  # raft index
-    # By partition: offset after the last tombstone that was left out, and since when all of them stood alone.
+    # By partition, the offset after the last removed tombstone. All removed tombstones had been the only
+    # record of their key since `deletes_since`.
     deletes_gone: tuple[int, ...] = ()
     deletes_since: int = 0  # raft index
-    redacted_through: int = 0  # nothing is in the files that entries up to this one redacted
-    archived_ms: int = 0  # when that was; of `before`: when it was replaced
-    before: ArchivedTopic | None = None  # what a compaction has replaced, as long as that can be undone
+    redacted_through: int = 0  # the files omit all records redacted up to this raft index
+    archived_ms: int = 0  # when the list was recorded; in `before`, when it was replaced
+    before: ArchivedTopic | None = None  # the list that a compaction replaced, while it can be undone
     # Records that were moved into the files after the last compaction: their size, and first append time.
     dirty_bytes: int = 0
     dirty_since_ms: int = 0
@@ -54,19 +55,19 @@ class ArchivedTopic(NamedTuple):
 
     @property
     def all_files(self) -> tuple[int, ...]:
-        """The files that must stay. One that the undo shares is listed once."""
+        """The files that must be retained, including those of the undo, without duplicates."""
         return self.files if self.before is None else tuple(dict.fromkeys((*self.files, *self.before.files)))
 
     @property
     def all_sizes(self) -> tuple[int, ...]:
-        """The bytes of each of them."""
+        """The size in bytes of each file in `all_files`."""
         if self.before is None:
             return self.sizes
         pairs = zip((*self.files, *self.before.files), (*self.sizes, *self.before.sizes), strict=True)
         return tuple(dict(pairs).values())
 
     def is_deletion_gone(self, partition: int, offset: int) -> bool:
-        """Was a tombstone left out that stood at `offset` or later?"""
+        """Return whether a tombstone at or after `offset` was removed."""
         return partition < len(self.deletes_gone) and offset < self.deletes_gone[partition]
 
     @property

@@ -45,7 +45,10 @@ class BatchFile:
 
     @classmethod
     def of_archive(cls, files: FileSystem, path: Path, report: Report | None = None) -> BatchFile:
-        """Open an archive file; `report` gets damage found later. Raises Corrupt, FileNotFoundError."""
+        """Open an archive file.
+
+        Corruption found later goes to `report`. Raises Corrupt, FileNotFoundError.
+        """
         file = files.open(path, writable=False)
         size = file.size()
         if size < ARCHIVE_HEADER_BYTES + ARCHIVE_FOOTER_BYTES:
@@ -61,7 +64,7 @@ class BatchFile:
 
     @classmethod
     def of_segment(cls, files: FileSystem, log: Path) -> BatchFile:
-        """Open the log file of a sealed segment, with its view. Raises Corrupt, FileNotFoundError."""
+        """Open the log file of a sealed segment, with its offset index. Raises Corrupt, FileNotFoundError."""
         offset_index = log.with_suffix(".view")
         mapped = files.open(offset_index, writable=False)
         return cls(
@@ -71,12 +74,12 @@ class BatchFile:
         )
 
     def read(self, position: int, size: int) -> bytes:
-        """Return bytes whose sums the caller checks. Raises Corrupt if they are cut short."""
+        """Read bytes without verifying their checksums. Raises Corrupt if the file is too short."""
         return read_exactly(self._file, self.name, position, size)
 
 
 def check_body(name: str, row: BatchRow, body: bytes) -> None:
-    """Raise Corrupt if this is not the body of that batch, as the file of that name has it."""
+    """Raise Corrupt, naming the file `name`, if the body does not match the batch's checksum."""
     if len(body) != row.body_size:
         reason = f"body: expected {row.body_size} bytes, got {len(body)}"
     elif (actual := crc32c(body)) != row.body_crc:
@@ -96,7 +99,7 @@ def _checked(file: File, name: str, position: int, size: int) -> bytes:
 
 
 def runs(located: Iterable[tuple[_Place, BatchRow]]) -> Iterator[tuple[_Place, list[BatchRow]]]:
-    """Split into runs of batches that are read at once: of one place, rising, with small gaps."""
+    """Group batches into runs that one read can cover: same file, ascending positions, small gaps."""
     run: list[BatchRow] = []
     run_place, end = None, 0
     for place, row in located:

@@ -1,6 +1,6 @@
 """Verification of rewritten archive files.
 
-It rereads the sources and the output, and determines the expected records independently of rewrite.py . A bug
+It rereads the sources and the output, and determines the expected records independently of rewrite.py. A bug
 in either module, or a bit flip, is thus detected before any node relies on the files. If there are very many
 keys, it checks a different sample each time.
 """
@@ -23,8 +23,8 @@ from quorumlog.storage.errors import StorageError
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.rewinds import rewound
 
-KEYS: Final = 100_000  # that are followed, about; never much more than twice as many
-_KEY_BYTES: Final = 64  # from this length on, a key is followed by its hash
+KEYS: Final = 100_000  # approximate sample size; never exceeded by much more than twofold
+_KEY_BYTES: Final = 64  # keys of this length or more are tracked by hash
 
 _extent: Final = attrgetter("base_offset", "span", "encoding")
 _content: Final = attrgetter("count", "body_crc", "first_timestamp_ms")
@@ -36,7 +36,7 @@ class Differs(StorageError):
 
 class _Newest(NamedTuple):
     offset: int
-    is_there: bool  # in the condensed files
+    is_there: bool  # in the rewritten files
     may_go: bool
 
 
@@ -58,7 +58,7 @@ class _Products:
         return row is not None and _extent(row) == _extent(source)
 
     def take(self, source: BatchRow) -> Batch | None:
-        """Return what became of a source batch, or None if it was dropped. Raises Differs."""
+        """Return the output batch for a source batch, or None if it was dropped. Raises Differs."""
         row = self.peek()
         if row is None or row.base_offset >= source.next_offset:
             return None
@@ -81,9 +81,9 @@ class Comparison:
         self._order = order
         self._source = source
         self._product = product
-        self._share = 1 + rewritten.records // KEYS  # one key of so many is followed
-        self._dice = rewritten.files[0]  # chooses them
-        self._newest: dict[bytes, _Newest] = {}  # of the keys that are followed
+        self._share = 1 + rewritten.records // KEYS  # one in this many keys is sampled
+        self._dice = rewritten.files[0]  # seeds the sample
+        self._newest: dict[bytes, _Newest] = {}  # of the sampled keys
         self._redacted = order.redacted_offsets()
 
     def steps(self) -> Iterator[int]:
@@ -116,7 +116,7 @@ class Comparison:
             )
 
     def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int], first: int) -> None:
-        """`first`: the records before this offset were trimmed."""
+        """Compare one source batch with its output. The records before offset `first` were trimmed."""
         is_same = found is not None and _content(found[0]) == _content(row)
         is_compacted = self._order.compacts(row)
         if not is_compacted and ((is_same and not redacted) or (found is None and len(redacted) == row.span)):
@@ -139,7 +139,7 @@ class Comparison:
     def _follow(
         self, row: BatchRow, columns: BatchColumns, there: Collection[int], unwanted: Set[int]
     ) -> None:
-        """Note the newest record of each key; of those before it nothing may be left."""
+        """Track the newest record of each sampled key. No older record of that key may remain."""
         tombstones_go = row.raft_index < self._order.tombstones_before
         keys = columns.keys if columns.keys is not None else [None] * len(columns)
         chosen, share = self._dice % self._share, self._share
@@ -163,14 +163,17 @@ class Comparison:
             self._newest[key] = _Newest(offset, is_there, may_go)
 
     def _follow_fewer(self) -> None:
-        """Go on with half of the keys that were followed so far."""
+        """Halve the sample of keys."""
         self._share *= 2
         chosen, share = self._dice % self._share, self._share
         self._newest = {key: each for key, each in self._newest.items() if hash(key) % share == chosen}
 
 
 def _positions(row: BatchRow, columns: BatchColumns, found: Batch | None) -> Collection[int]:
-    """Return which records of a batch are in the condensed one. Raises Differs if one of those is another."""
+    """Return the positions of the source records that are in the output.
+
+    Raises Differs if one was altered.
+    """
     if found is None:
         return ()
     kept = decode_checked_batch(found[0].header(), found[1])
@@ -187,7 +190,7 @@ def _positions(row: BatchRow, columns: BatchColumns, found: Batch | None) -> Col
 
 
 def _columns(columns: BatchColumns, positions: Sequence[int]) -> tuple[object, ...]:
-    """Return all that makes up some records, but for their offsets."""
+    """Return all fields of the records at `positions`, except their offsets."""
     values, keys, deltas = columns.values, columns.keys, columns.timestamp_deltas
     return (
         [values[each] for each in positions],

@@ -1,4 +1,4 @@
-"""Thinning: removes records from a batch, which keeps its offset range and lists the remaining offsets."""
+"""Removes records from a batch, which keeps its offset range and lists the remaining offsets."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quorumlog.storage.offset_index import BatchRow
 
 
 def filter_batch(row: BatchRow, body: bytes, kept: Sequence[int]) -> tuple[BatchRow, bytes]:
-    """Return a batch with the records at these positions; the count is 0 if there are none."""
+    """Return the batch with only the records at the positions `kept`. Its count is 0 if none remain."""
     if not kept:
         return row._replace(count=0), b""
     if len(kept) == row.count:
@@ -27,14 +27,14 @@ def filter_batch(row: BatchRow, body: bytes, kept: Sequence[int]) -> tuple[Batch
 
 
 def within(row: BatchRow, offsets: Sequence[int]) -> Sequence[int]:
-    """Return those of some ascending offsets that a batch covers."""
+    """Return the ascending `offsets` that fall within a batch."""
     return offsets[bisect_left(offsets, row.base_offset) : bisect_left(offsets, row.next_offset)]
 
 
 def without(
     row: BatchRow, body: bytes, offsets: Sequence[int], kept: Sequence[int] | None = None
 ) -> list[int]:
-    """Return the positions of the records that are not at these offsets; of `kept`, or of all."""
+    """Return the positions in `kept` (default: all) whose records are not at `offsets`."""
     hidden = set(within(row, offsets))
     positions = list(range(row.count)) if kept is None else list(kept)
     if not hidden:

@@ -88,7 +88,7 @@ def oldest(row: BatchRow, body: bytes) -> BatchRow:
 
 
 def must_split(order: RewriteRequest, row: BatchRow, body: bytes, start: int) -> bool:
-    """Say whether a compaction's lag, tombstone limit or start offset falls between the parts of a batch."""
+    """Return whether a compaction's lag, tombstone limit or start offset falls inside a merged batch."""
     if row.encoding != ENCODING_MERGED or not order.newest_only:
         return False
     first = oldest(row, body)
@@ -140,7 +140,7 @@ def parts_of(
 
 
 def _decode_if_small(row: BatchRow, body: bytes) -> BatchColumns | None:
-    """Return the records of a batch that is worth merging; a merged one is if it is at most half full."""
+    """Decode a batch if it is small enough to merge. A merged batch qualifies if it is at most half full."""
     if row.encoding == ENCODING_COLUMNS:
         max_records, max_bytes = _SMALL_RECORDS, _SMALL_BYTES
     elif row.encoding == ENCODING_MERGED:

@@ -24,11 +24,11 @@ from quorumlog.proto.batch import BatchColumns
 BUCKETS: Final = 1 << 10
 MEMORY_BYTES: Final = 64 << 20  # of the buckets, before they go to a file
 
-_NOTE = struct.Struct("<16sQ")  # sum over the key, number of the record
+_NOTE = struct.Struct("<16sQ")  # hash of the key, number of the record
 _READ_BYTES: Final = _NOTE.size << 15
-# Beside the number:
+# Flags stored with the record's number.
 _TOMBSTONE: Final = 1 << 62
-_GOES: Final = 1 << 63  # though it may be the newest
+_GOES: Final = 1 << 63  # the record is deleted even if it is the newest
 
 
 class NewestRecords:
@@ -37,11 +37,11 @@ class NewestRecords:
     """
 
     def __init__(self, directory: Path, memory_bytes: int = MEMORY_BYTES) -> None:
-        """`directory`: for the temporary file."""
+        """The temporary file is created in `directory`."""
         self.count = 0  # of the records that were added
-        self.tombstones = 0  # that stay
+        self.tombstones = 0  # retained tombstones
         self.tombstones_in = Counter[int]()  # by partition
-        self.last_gone: dict[int, int] = {}  # by partition: the number of the last tombstone that goes
+        self.last_gone: dict[int, int] = {}  # by partition: the number of the last deleted tombstone
         self._directory = directory
         self._memory_bytes = memory_bytes
         self._buckets = [bytearray() for _ in range(BUCKETS)]
@@ -55,10 +55,11 @@ class NewestRecords:
     def add(
         self, partition: int, columns: BatchColumns, *, tombstones_go: bool, keeps_last: bool = False
     ) -> None:
-        """Note the records of the next batch; partitions come in order. Records without a key stay.
+        """Add the records of the next batch.
 
-        `keeps_last`: its last record is noted like a value. If it counted in `tombstones`, the planner would
-        compact the topic again and again to delete it.
+        Partitions must come in order. Records without a key are retained. With `keeps_last`, the batch's last
+        record is treated as a value. If it counted in `tombstones`, the planner would compact the topic
+        repeatedly to delete it.
         """
         while len(self._first_numbers) <= partition:
             self._first_numbers.append(self.count)
@@ -100,7 +101,7 @@ class NewestRecords:
     def finish(self) -> None:
         """Find the newest record of each key."""
         for bucket in range(BUCKETS):
-            # Of equal keys the dictionary keeps the last number: the buckets are in the order of the records.
+            # The buckets are in record order, so the dictionary ends up with the last number of each key.
             newest: dict[bytes, int] = {}
             for notes in self._drain(bucket):
                 newest.update(_NOTE.iter_unpack(notes))
@@ -117,7 +118,7 @@ class NewestRecords:
             self._spilled.close()
 
     def _drain(self, bucket: int) -> Iterator[bytes | bytearray]:
-        """Yield a bucket's notes piece by piece: one busy key can put most of the topic into one bucket."""
+        """Yield a bucket's entries in chunks: one hot key can put most of the topic into one bucket."""
         for position, size in self._pieces[bucket]:
             assert self._spilled is not None
             self._spilled.seek(position)
@@ -131,7 +132,7 @@ class NewestRecords:
         self.last_gone[partition] = max(number, self.last_gone.get(partition, 0))
 
     def kept(self, first: int, count: int) -> list[int]:
-        """Return which of `count` records from number `first` on stay, by their positions among them."""
+        """Return which of `count` records from number `first` are retained, relative to `first`."""
         data = self._stays[first >> 3 : (first + count + 7) >> 3]
         bits = int.from_bytes(data, "little") >> (first & 7)
         if bits & ((1 << count) - 1) == (1 << count) - 1:

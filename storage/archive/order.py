@@ -12,7 +12,7 @@ from quorumlog.storage.rewinds import rewound_ms
 
 
 class RewriteFailed(StorageError):
-    """An order failed; the message says why."""
+    """A rewrite failed; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,20 +24,23 @@ class RewriteRequest:
     files: tuple[int, ...]  # archive files that hold the topic now
     segments: tuple[int, ...]  # bases of sealed segments with the records after them
     next_base: int  # of the segment that follows
-    extents: tuple[tuple[int, int], ...]  # of each partition: first offset to keep, end of its last one
-    newest_only: bool = False  # of each key only the newest record stays
-    tombstones_before: int = 0  # those of earlier entries go, too; raft index
+    extents: tuple[tuple[int, int], ...]  # by partition: the first offset to retain, and the end offset
+    newest_only: bool = False  # compact: retain only the newest record of each key
+    tombstones_before: int = 0  # raft index; tombstones in earlier entries are deleted
     merges: bool = False  # small native batches are merged
-    redacted: tuple[tuple[int, int], ...] = ()  # partition and offset of records that go
+    redacted: tuple[tuple[int, int], ...] = ()  # partition and offset of each record to erase
     keys: str = field(default="", repr=False)  # secret: see Keyring.to_text
     key_id: int = 0  # of the key that encrypts the result; 0: it is plain
     young_after_ms: int = 0  # batches appended later are not compacted; 0: all are
-    keep_free_bytes: int = 0  # the order fails when the disk has less
-    rewinds: tuple[tuple[int, int], ...] = ()  # see rewinds.py: the result has the append times that count
+    keep_free_bytes: int = 0  # the rewrite fails if less disk space is free
+    rewinds: tuple[tuple[int, int], ...] = ()  # applied to the output's append times; see rewinds.py
     with_timestamps: bool = False  # the files store each partition's largest timestamp: feature level 4
 
     def compacts(self, row: BatchRow) -> bool:
-        """Does the batch take part in a compaction? Otherwise it neither loses nor replaces records."""
+        """Return whether the batch takes part in compaction.
+
+        If not, it neither loses nor replaces records.
+        """
         time_ms = rewound_ms(self.rewinds, row.raft_index, row.append_time_ms)
         return self.newest_only and not 0 < self.young_after_ms < time_ms
 
@@ -53,12 +56,12 @@ class RewriteRequest:
         return offsets
 
     def to_json(self) -> str:
-        """Return it as text."""
+        """Serialize the request as JSON."""
         return json.dumps(asdict(self))
 
     @classmethod
     def from_json(cls, text: str) -> RewriteRequest:
-        """Read what `to_json` has written."""
+        """Parse the output of `to_json`."""
         fields = _read(text)
         for name in ("extents", "redacted", "rewinds"):
             fields[name] = tuple((one, other) for one, other in fields[name])
@@ -67,15 +70,15 @@ class RewriteRequest:
 
 @dataclass(frozen=True, slots=True)
 class RewriteResult:
-    """The archive files that an order produced. They are complete and durable; the node names them."""
+    """The archive files that a rewrite produced. They are complete and durable, but have temporary names."""
 
-    names: tuple[str, ...]  # for now
-    files: tuple[int, ...]  # their sums
+    names: tuple[str, ...]  # temporary file names
+    files: tuple[int, ...]  # content hashes
     sizes: tuple[int, ...]  # in bytes
     records: int
     tombstones: int
-    deletes_gone: tuple[int, ...]  # by partition: offset after the last tombstone that was left out; 0: none
-    read_bytes: int = 0  # in all, to compare the result, too
+    deletes_gone: tuple[int, ...]  # by partition: offset after the last removed tombstone, or 0
+    read_bytes: int = 0  # total, including verification
     # The batches that were too young for a compaction: their size, first append time and first raft index.
     young_bytes: int = 0
     young_since_ms: int = 0
@@ -90,14 +93,14 @@ Outcome: TypeAlias = RewriteResult | Corrupt | RewriteFailed
 
 
 def outcome_to_json(outcome: Outcome) -> str:
-    """Return it as one line of text."""
+    """Serialize an outcome as one line of JSON."""
     if isinstance(outcome, Corrupt):
         return json.dumps({"damaged": [outcome.file, outcome.position, outcome.entry, outcome.reason]})
     return json.dumps(asdict(outcome) if isinstance(outcome, RewriteResult) else {"failed": str(outcome)})
 
 
 def outcome_from_json(text: str) -> Outcome:
-    """Read what `outcome_to_json` has written."""
+    """Parse the output of `outcome_to_json`."""
     fields = _read(text)
     if "damaged" in fields:
         return Corrupt(*fields["damaged"])

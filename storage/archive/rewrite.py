@@ -1,4 +1,4 @@
-"""Condensing: rewrites a topic's older records, omitting obsolete ones.
+"""Rewrites a topic's older records, omitting obsolete ones.
 
 With `newest_only`, the records are read twice: once to find the newest record of each key, and once to write
 those. A batch that retains all its records is copied unchanged. One that loses some is rebuilt: it covers the
@@ -26,13 +26,13 @@ from quorumlog.storage.keyring import Keyring
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.rewinds import rewound
 
-_LOOK_BYTES = 1 << 20  # between two looks at the free space
+_LOOK_BYTES = 1 << 20  # between two checks of the free space
 
 
 def rewrite_all(
     orders: Sequence[RewriteRequest], opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
 ) -> Iterator[int | Outcome]:
-    """Carry out orders one by one. Yield how many bytes were read, and after each order its outcome."""
+    """Execute requests in order. Yield the bytes read at each step, and each request's outcome at its end."""
     archive = opened.archive
     for number, order in enumerate(orders):
         try:
@@ -57,12 +57,12 @@ def rewrite_all(
 
 
 class TopicRewriter:
-    """Executes one order. Iterate over `steps`, then read the result from `rewritten`."""
+    """Executes one rewrite request. Iterate over `steps`, then read the result from `rewritten`."""
 
     def __init__(
         self, order: RewriteRequest, opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
     ) -> None:
-        """`mark`: see ArchiveWriter."""
+        """`mark` makes temporary file names unique; see ArchiveWriter."""
         self.rewritten: RewriteResult | None = None
         self._order = order
         self._opened = opened
@@ -77,7 +77,7 @@ class TopicRewriter:
         self._first_young: BatchRow | None = None
 
     def steps(self) -> Iterator[int]:
-        """Do the work, and yield how many bytes were read.
+        """Rewrite the records, yielding the number of bytes read at each step.
 
         Raises Corrupt, Differs, BatchError, KeyMissing, NotAuthentic, OSError, SyncFailed.
         """

@@ -14,12 +14,13 @@ from quorumlog.storage.keyring import NO_KEYS, Keyring
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.segment_directory import SegmentDirectory
 
-Batch: TypeAlias = tuple[BatchRow, bytes]  # and its body
+Batch: TypeAlias = tuple[BatchRow, bytes]  # a row and its body
 Place: TypeAlias = tuple[int, str]  # a file: its base or sum, and its suffix
 
 _READ_BYTES: Final = 1 << 20  # of bodies, at once
 _READ_BATCHES: Final = 4_096
-# Files stay open for the next partition. Of large views only a few: small records have 10 MB in each segment.
+# Files stay open for the next partition, but only a few with large offset indexes: with small records, each
+# segment's takes 10 MB.
 OPEN_FILES: Final = 128
 MAPPED_BYTES: Final = 32 << 20
 
@@ -58,10 +59,10 @@ class OpenFiles:
 
     def __init__(self, log: SegmentDirectory, archive: SegmentDirectory) -> None:
         self.archive = archive
-        self.names: dict[int, str] = {}  # of archive files that have not got their final ones yet
+        self.names: dict[int, str] = {}  # temporary names of new archive files
         self._log = log
-        self._files: OrderedDict[Place, BatchFile] = OrderedDict()  # the last used at the end
-        self._mapped = 0  # bytes of their views
+        self._files: OrderedDict[Place, BatchFile] = OrderedDict()  # least recently used first
+        self._mapped = 0  # bytes of their offset indexes
 
     def open(self, place: Place) -> BatchFile:
         """Return a file. Raises Corrupt."""

@@ -31,12 +31,12 @@ _BUFFER_BYTES: Final = 1 << 20
 
 
 def mark_of(pid: int) -> str:
-    """Return the mark of a process: see ArchiveWriter."""
+    """Return the mark that makes a process's temporary file names unique."""
     return f"by-{pid}"
 
 
 def name_files(directory: SegmentDirectory, names: Iterable[str], sums: Iterable[int]) -> None:
-    """Give files their final names, by the sums over their bytes. Raises OSError."""
+    """Rename files to their final names, which are their content hashes. Raises OSError."""
     for name, sum_ in zip(names, sums, strict=True):
         directory.files.rename(directory.path / name, directory.file(sum_, "data"))
 
@@ -45,7 +45,7 @@ class ArchiveWriter:
     """Writes a topic's batches, ordered by partition and offset, to archive files of bounded size.
 
     - `finish` completes the last file. The files are then durable, but invisible until `name_files`.
-    - Each file lists all partitions, so a partition's next offset never decreases within one order.
+    - Each file lists all partitions, so a partition's next offset never decreases within one request.
     """
 
     def __init__(
@@ -55,8 +55,8 @@ class ArchiveWriter:
         mark: str,
         file_bytes: int,
     ) -> None:
-        """`mark`: makes the names of unfinished files unique; an older process may still be at work."""
-        self.names: list[str] = []  # of the files, for now
+        """`mark` makes temporary file names unique, because an older process may still be running."""
+        self.names: list[str] = []  # temporary file names
         self.sums: list[int] = []
         self.sizes: list[int] = []
         self.begins: list[tuple[int, ...]] = []  # of each file: where each partition begins in it
@@ -69,7 +69,7 @@ class ArchiveWriter:
         self._flags = OFFSET_INDEX_WITH_HOLES | (OFFSET_INDEX_WITH_TIMESTAMPS if order.with_timestamps else 0)
         self._mark = mark
         self._file_bytes = file_bytes
-        self._partition = 0  # of the batch that came last
+        self._partition = 0  # of the previous batch
         self._begin_file()
 
     def _begin_file(self) -> None:
@@ -93,7 +93,7 @@ class ArchiveWriter:
         self._write(fields + SUM.pack(masked(crc32c(fields))))
 
     def add(self, partition: int, row: BatchRow, body: bytes) -> None:
-        """Append a batch; `row` is that of its old place. Raises OSError."""
+        """Append a batch. `row` is its row in the source file. Raises OSError."""
         assert partition >= self._partition, "partitions come in order"
         self._pass_to(partition)
         position = self._written + len(self._buffer)
@@ -114,12 +114,12 @@ class ArchiveWriter:
         self._write(body)
 
     def finish(self) -> None:
-        """End the last file: it reaches the end of all partitions. Raises OSError, SyncFailed."""
+        """Complete the last file, which extends to the end of every partition. Raises OSError, SyncFailed."""
         self._pass_to(len(self._ends))
         self._end_file()
 
     def _pass_to(self, partition: int) -> None:
-        """The partitions before this one are complete."""
+        """Advance to a partition, completing all earlier ones."""
         for number in range(self._partition, partition):
             self._reached[number] = self._ends[number]
         self._partition = partition

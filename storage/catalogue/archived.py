@@ -69,7 +69,10 @@ class ArchiveCatalogue:
         is_usable: Callable[[int], bool],
         loader: Loader,
     ) -> None:
-        """`is_usable`: the file is on this node and not fenced. `open_offset_index` fences a corrupt one."""
+        """`is_usable` tells whether a file is local and not quarantined.
+
+        `open_offset_index` must quarantine a corrupt file.
+        """
         self._open_offset_index = open_offset_index
         self._is_usable = is_usable
         self._loader = loader
@@ -91,12 +94,12 @@ class ArchiveCatalogue:
         return known
 
     def found(self, file: int) -> None:
-        """A file has arrived or was repaired: it may fill a hole."""
+        """Register a file that has arrived or was repaired. It may fill a hole."""
         if file not in self._summaries:
             self._keep(lambda each: not each.is_partial)
 
     def forget(self, files: Sequence[int]) -> None:
-        """These files are being deleted."""
+        """Drop the cached entries of files that are being deleted."""
         for file in files:
             self._summaries.pop(file, None)
         gone = set(files)

@@ -62,7 +62,7 @@ class Extents:
         return self._totals[end] - self._totals[first], self.files[first] if first < end else end_base
 
     def start_keeping(self, size: int) -> int:
-        """Return the last end that is followed by at least `size` bytes, or 0."""
+        """Return the last extent end that is followed by at least `size` bytes, or 0."""
         count = bisect_right(self._totals, self._totals[-1] - size) - 1
         return self.ends[count - 1] if count > 0 else 0
 

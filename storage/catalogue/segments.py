@@ -43,7 +43,7 @@ class SegmentCatalogue:
         self._version = 0  # part of a step's key: no result is used twice, or after a repair
 
     def extents(self, key: PartitionKey) -> Extents:
-        """Return what is loaded of a partition."""
+        """Return a partition's extents, as far as they are loaded."""
         return self._extents.get(key) or _NONE
 
     def load(self, bases: tuple[int, ...], sealed: int, is_enough: Callable[[], bool]) -> None:
@@ -68,7 +68,7 @@ class SegmentCatalogue:
                 del self._extents[key]
 
     def repaired(self, base: int) -> None:
-        """A view was replaced by an intact copy."""
+        """Record that a segment's offset index was replaced by an intact copy."""
         self._version += 1
         if base in self.holes:
             self.clear()
