@@ -1,34 +1,35 @@
-"""One server process, which serves clients.
+"""One server process.
 
-What it guarantees:
+Guarantees:
 
-- Any node takes any call. A write is done by the leader, wherever it arrives, and forwarded once at most.
-- A write is repeated by a node only if it was surely not applied; a timeout says 'unknown', never 'no'.
-- A reader sees the records committed and applied here, and with a session token at least its own writes.
+- Any node accepts any call. Writes run on the leader, and are forwarded to it at most once.
+- A node retries a write only if it was certainly not applied. After a timeout the outcome is unknown.
+- A reader sees the records that are committed and applied on its node. With a session token, it sees at
+  least its own writes.
 - Bytes that do not match their checksum are never served.
-- Nothing a client sends changes state but through an entry in the log, and applying an entry gives the same
-  state, the same results and the same snapshot on every node.
-- The memory that clients can take up (calls, streams, windows, forwarded requests) is bounded.
+- Clients change state only through log entries. Applying an entry gives the same state, results and
+  snapshot on every node.
+- The memory that clients can use (calls, streams, windows, forwarded requests) is bounded.
 
-How the parts fit:
+Layout:
 
-    __main__      runs a node; config/ makes one checked value of flags, environment and file
-    assembly      puts a node together: data directory, storage.Log, machine, raft.Consensus, services
-    node          starts and stops it; process tells systemd
-    grpc/ wire/   the listeners, with http/: they turn bytes into a Call, and its result into a response
-    service/      request handlers, without a transport; runner runs each call, duties the leader's tasks
+    __main__      runs a node; config/ builds its configuration from flags, environment and file
+    assembly      builds a node: data directory, storage.Log, state machine, raft.Consensus, services
+    node          starts and stops it; process notifies systemd
+    grpc/ wire/   the listeners, with kafka/ and http/: they decode requests and encode responses
+    service/      request handlers that are independent of the transport, and the leader's tasks
+    machine/      the replicated state machine
     cleaner/      retention, compaction and redaction
     raft_group/   one Raft group on this node: consensus, state machine, log, readers
-    peers/        the other nodes: channels, forwarded writes, relayed streams, status
-    security/     certificates, grants and permissions, when TLS is on
+    peers/        calls to other nodes: channels, forwarded writes, relayed streams, status
+    security/     authentication and authorization, when TLS is on
     observe/      metrics and health checks
-    tracing/      spans in the traces of clients, if the environment says where to send them
+    logs/         the node's log and the audit log
+    tracing/      OpenTelemetry spans, if the environment names a receiver
 
-The replicated state is in quorumlog.node.machine.
+Terms: a *refusal* is an error response, with a reason and a message. A variable named *place* is a topic
+partition. The *tail* is the end of a partition, where readers wait. To *relay* a stream is to proxy it to the
+leader. A *grant* is an ACL entry or, in a consumer group, the generation of a partition's assignment.
 
-Words: a *refusal* is a reason with a message, the same on every replica; a *place* is a partition of a
-topic that exists; a *tail* is the end of a partition, where readers wait; to *relay* a stream is to pass its
-messages on.
-
-Left out on purpose: batches are not decoded here, except for the live tail, which people read.
+Batches are stored and served as they arrive. A node decodes one only if a feature needs its records.
 """

@@ -1,8 +1,8 @@
 """python -m quorumlog.node: run one node until SIGTERM or SIGINT.
 
-Prints one line of JSON on stdout when it serves: node_id, client_address, peer_address, data,
-and http_address if HTTP is on. Logs go to stderr. Exit codes: 0 stopped as asked, 1 it could not start, 2 the
-configuration is wrong; raft/base/errors.py has those of a node that must not go on.
+When it is ready, the node prints one line of JSON on stdout: node_id, client_address, peer_address, data, and
+http_address if HTTP is on. Logs go to stderr. Exit codes: 0 clean shutdown, 1 startup failure, 2 invalid
+configuration. raft/base/errors.py has the exit codes of fatal errors.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from quorumlog.storage.errors import Corrupt, SnapshotLost, StorageError, SyncFa
 EXIT_CANNOT_START = 1
 EXIT_USAGE = 2
 
-# Requests leave little that only the collector frees: it need not look after every 700 new objects.
+# Requests create few reference cycles, so the default of one collection per 700 objects is wasteful.
 GC_THRESHOLDS = (10_000, 20, 20)
 
 logger = logging.getLogger("quorumlog.node")
@@ -78,9 +78,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _is_news(record: logging.LogRecord) -> bool:
-    """gRPC logs a trace if callers misuse its own services, and if they hang up.
+    """Filter out the tracebacks that gRPC logs when a client disconnects or misuses a built-in service.
 
-    A client could fill the log with these; the failures of our services are logged elsewhere.
+    A client could flood the log with them. Errors in this project's services are logged elsewhere.
     """
     kind = record.exc_info[0] if record.exc_info else None
     return kind is None or kind.__name__ not in ("ExecuteBatchError", "DecodeError")
@@ -88,10 +88,11 @@ def _is_news(record: logging.LogRecord) -> bool:
 
 def run(config: Config) -> int:
     """Run a node until it is asked to stop; return the exit code."""
-    from quorumlog.node.event_loop import EventLoop  # here, since main() says how to install uvloop
+    # Imported late, so that main() can report a missing uvloop.
+    from quorumlog.node.event_loop import EventLoop
 
     if sys.stderr is not None:
-        faulthandler.enable()  # says where a crash, or systemd's watchdog, found the node
+        faulthandler.enable()  # prints the stack after a crash or a watchdog timeout
     config = fit_descriptor_limit(config)
     exporting = export_spans(config.node_id, os.environ)
     try:
@@ -119,12 +120,12 @@ def run(config: Config) -> int:
 
 
 async def _serve(config: Config) -> None:
-    # Registered first: a signal that comes while the node starts is obeyed as soon as it has.
+    # Register the handlers first, so that a signal during startup takes effect once startup is complete.
     stopping = asyncio.ensure_future(stop_requested((signal.SIGTERM, signal.SIGINT)))
     await asyncio.sleep(0)  # let it register
     node = await assemble(config)
     await node.start()
-    # The objects made so far stay: scanning them again and again would hold up the loop for milliseconds.
+    # Startup objects live forever. Rescanning them would block the event loop for milliseconds.
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)

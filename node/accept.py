@@ -1,10 +1,10 @@
 """python -m quorumlog.node.accept DIRECTORY --because WHY: accept a copied data directory as the node's own.
 
-For a directory that was moved: copied to another disk or machine after its node had stopped, the original
-being gone. Its files say from now on which files they are. The reason and the time are noted in
-`accepted` beside `node-id`.
+Use it after moving a stopped node's directory to another disk or machine, once the original is deleted. It
+updates the file identities by which the node detects copies, and records the reason and the time in the file
+`accepted`, next to `node-id`.
 
-Exit codes: 0 accepted, 1 it cannot be, 2 called wrongly.
+Exit codes: 0 accepted, 1 failure, 2 usage error.
 """
 
 from __future__ import annotations
@@ -51,7 +51,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def accept(path: Path, because: str) -> NodeDirectory | None:
-    """Accept a copy; None: it is none. Raises DirectoryRefused, StorageError, RaftError, OSError."""
+    """Accept a copied directory; return None if it is not a copy.
+
+    Raises DirectoryRefused, StorageError, RaftError, OSError.
+    """
     said = identity_of(path)
     directory = open_directory(path, said.node, said.cluster)
     identity = directory.log_identity(cluster_id_of(said.cluster))
@@ -70,7 +73,7 @@ def accept(path: Path, because: str) -> NodeDirectory | None:
 
 
 def cluster_id_of(name: str) -> bytes:
-    """Return the id that a cluster's files carry."""
+    """Return the cluster id that is stored in the files of the cluster with this name."""
     return hashlib.blake2b(name.encode(), digest_size=CLUSTER_ID_BYTES).digest()
 
 

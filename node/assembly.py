@@ -1,6 +1,6 @@
-"""From a configuration to a node: directory -> log -> machine -> consensus -> services -> fronts.
+"""Builds a node from its configuration: directory -> log -> machine -> consensus -> services -> listeners.
 
-Everything that can fail for a reason of its own fails here, before the node takes part in anything.
+Local failures surface here, before the node joins the cluster.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-# Bodies are read away from the loop: a cold disk takes milliseconds. More threads share one interpreter.
+# Threads read batch bodies, because a cold disk takes milliseconds. More would only contend for the GIL.
 _READ_THREADS = 2
-# A write waits for a leader as long as two elections in a row may take.
+# A write waits for a leader for the duration of this many elections.
 _ELECTIONS = 2
 
 MakeConsensus = Callable[[Config, LogMachine, Log, NodeDirectory, Address], Consensus]
@@ -49,11 +49,11 @@ MakeConsensus = Callable[[Config, LogMachine, Log, NodeDirectory, Address], Cons
 async def assemble(
     config: Config, make: MakeConsensus | None = None, provider: ListenerProvider | None = None
 ) -> Node:
-    """Open the data and put a node together. Its client port is bound, and serves nothing yet.
+    """Open the data directory and build a node. Its client port is bound, but does not serve yet.
 
-    `make` returns another consensus than the usual one; without `provider` calls come from the network.
+    `make` replaces the default consensus. `provider` replaces the network listeners.
 
-    Raises DirectoryRefused, storage.errors.StorageError, raft.errors.DamagedHardState, ConfigError, OSError.
+    Raises DirectoryRefused, StorageError, DamagedHardState, ConfigError, OSError.
     """
     keyring = await _load_keys(config)
     provider = provider or Network(config)
@@ -68,7 +68,8 @@ def _assemble(
     directory = open_directory(config.data, config.node_id, config.cluster)
     log = _open_log(config, directory)
     try:
-        machine = LogMachine(log.offset_indexes)  # the log tells them of dropped and replaced segments
+        # The log updates the offset indexes when segments are deleted or replaced.
+        machine = LogMachine(log.offset_indexes)
         make = make or partial(make_consensus, certificates=certificates)
         consensus = make(config, machine, log, directory, address)
         executor = ThreadPoolExecutor(_READ_THREADS, thread_name_prefix="read")
@@ -99,10 +100,9 @@ def make_consensus(
     certificates: Certificates | None,
     fatal: Callable[[int, str], None] | None = None,
 ) -> Consensus:
-    """Return the consensus of this node; it is not started.
+    """Create this node's consensus without starting it.
 
-    `fatal` is for a node within a program: consensus calls it instead of ending the process, and hears no
-    peers.
+    `fatal` is for an embedded node, which calls it instead of exiting the process, and has no peer port.
     """
     hard_state = directory.open_hard_state(log, refuse_copies=fatal is None)
     if fatal is None and (unnoticed := why_copies_go_unnoticed(directory.path)):
@@ -135,7 +135,7 @@ async def _load_keys(config: Config) -> Keyring:
 
 
 def _listeners(config: Config) -> dict[str, str]:
-    """Return the optional listeners by name; peers do not learn of a port that the system chooses."""
+    """Return the advertised addresses of the optional listeners by name, except those with port 0."""
     endpoints = {"http": config.http, "login": config.login}
     listeners = {
         name: str(each.advertised) for name, each in endpoints.items() if each and each.advertised.port
@@ -159,7 +159,7 @@ def _open_log(config: Config, directory: NodeDirectory) -> Log:
 
 
 def tracer_of(node_id: str) -> NodeTracer | None:
-    """Return what makes a node's spans; None: there is no tracer provider.
+    """Return the node's tracer, or None if the process has no tracer provider.
 
     The provider comes from tracing/exporting.py or, for an embedded log, from the host program. OpenTelemetry
     is imported only if another module has imported it.
@@ -167,6 +167,6 @@ def tracer_of(node_id: str) -> NodeTracer | None:
     api = sys.modules.get("opentelemetry.trace")
     if api is None or isinstance(provider := api.get_tracer_provider(), api.ProxyTracerProvider):
         return None
-    from quorumlog.node.tracing.node_tracer import NodeTracer  # here, since it imports OpenTelemetry
+    from quorumlog.node.tracing.node_tracer import NodeTracer  # imported late: it needs OpenTelemetry
 
     return NodeTracer(provider, node_id)

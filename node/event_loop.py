@@ -18,7 +18,7 @@ import uvloop
 
 
 class EventLoop(uvloop.Loop):
-    """Each lookup has a daemon thread. If its caller gives up, the next equal call gets its result."""
+    """Runs each DNS lookup in a daemon thread. If the caller gives up, a retry reuses the running lookup."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -41,7 +41,7 @@ class EventLoop(uvloop.Loop):
     async def create_connection(
         self, protocol_factory: Any, host: Any = None, port: Any = None, **options: Any
     ) -> Any:
-        """See asyncio. With TLS, the caller must pass `server_hostname`."""
+        """Try each address of the host in turn. With TLS, the caller must pass `server_hostname`."""
         connect = super().create_connection
         if host is None:
             return await connect(protocol_factory, **options)
@@ -58,7 +58,7 @@ class EventLoop(uvloop.Loop):
 
 def _start_lookup(host: Any, port: Any, options: dict[str, int]) -> Future[Any]:
     lookup: Future[Any] = Future()
-    lookup.set_running_or_notify_cancel()  # a caller that is cancelled cannot cancel it now
+    lookup.set_running_or_notify_cancel()  # a cancelled caller must not cancel the shared lookup
 
     def run() -> None:
         try:
@@ -68,6 +68,6 @@ def _start_lookup(host: Any, port: Any, options: dict[str, int]) -> Future[Any]:
 
     try:
         threading.Thread(target=run, name="dns-lookup", daemon=True).start()
-    except RuntimeError as error:  # at the limit of threads: callers retry after an OSError
+    except RuntimeError as error:  # the thread limit is reached; callers retry after an OSError
         raise OSError(str(error)) from error
     return lookup

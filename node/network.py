@@ -1,4 +1,4 @@
-"""Network: the ports of a node, and who may use them. See node.Entrance."""
+"""Creates the network listeners of a server node."""
 
 from __future__ import annotations
 
@@ -25,20 +25,23 @@ if TYPE_CHECKING:
 
 
 class Network:
-    """Binds the client port at once, before the node opens its data: consensus tells peers the port."""
+    """The ListenerProvider of a server node.
+
+    It binds the client port before the data directory is opened, because consensus advertises that port.
+    """
 
     def __init__(self, config: Config) -> None:
-        """Raises ConfigError, OSError."""
+        """Bind the client port and the login port. Raises ConfigError, OSError."""
         self._config = config
         self.certificates: Certificates | None = None
         if config.tls is not None:
-            from quorumlog.node.security.tls import Certificates  # here, as all that only some nodes need
+            from quorumlog.node.security.tls import Certificates  # imported late: only TLS needs it
 
             self.certificates = Certificates(config.tls, config.cluster, config.node_id)
         self._grants = Grants(config.grants)
         self._wire: WireListener | None = None
         self._kafka: KafkaListener | None = None
-        self._raft_group: RaftGroup | None = None  # after the port: the members are not known before
+        self._raft_group: RaftGroup | None = None  # set by `listeners`, after the port is bound
         interceptor = (
             AuthInterceptor(config.cluster, self._grants, self._is_member)
             if self.certificates is not None
@@ -71,7 +74,7 @@ class Network:
                 self._wire.logins = self._login.logins
             listeners.append(self._login)
         if config.kafka is not None:
-            from quorumlog.node.kafka.listener import KafkaListener  # here, since it needs an extra
+            from quorumlog.node.kafka.listener import KafkaListener  # imported late: it needs an extra
 
             self._kafka = KafkaListener(
                 config, raft_group, services, budget, self._grants, self.certificates, statuses.unready_peers
@@ -79,7 +82,7 @@ class Network:
             self._kafka.logins = self._login.logins if self._login is not None else None
             listeners.append(self._kafka)
         if config.http is not None:
-            from quorumlog.node.http.listener import HttpListener  # here, since it costs memory
+            from quorumlog.node.http.listener import HttpListener  # imported late to save memory
 
             listeners.append(
                 HttpListener(
@@ -94,7 +97,7 @@ class Network:
         return listeners
 
     def _disconnect(self, peer: str) -> None:
-        """End the connection of a peer that does not read; in any thread."""
+        """Close the connection of a client that does not read its responses. Thread-safe."""
         if not any(
             listener.disconnect(peer) for listener in (self._wire, self._kafka) if listener is not None
         ):

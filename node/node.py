@@ -1,10 +1,8 @@
-"""Node: started in order, and stopped in order.
+"""The startup and shutdown sequence of a node. assembly.py builds the node.
 
-    start   fronts listen -> consensus -> fronts serve
-    stop    fronts say that the node leaves -> leadership handed over -> streams end, calls under way finish
-            -> consensus (sync, close) -> exit
-
-node/assembly.py puts it together.
+start   listeners bind -> consensus starts -> listeners serve
+stop    listeners drain -> leadership transfer -> streams end, calls in flight finish
+        -> consensus syncs and closes the log
 """
 
 from __future__ import annotations
@@ -33,49 +31,49 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-# A stop waits this long for another leader. A level one takes over within a few round trips; if there is
-# none, an election after the stop is no worse.
+# The timeout of the leadership transfer at shutdown. An up-to-date follower takes over within a few round
+# trips. Without one, an election after the shutdown is no slower.
 _TRANSFER_S = 1.0
-# Between two looks whether the node leads.
+# The timeout of each attempt in `until_leading`.
 _LED_S = 1.0
 
 
 class Listener(Protocol):
-    """A way in to the services: it turns requests into calls, and their results into responses."""
+    """Serves one protocol: decodes requests into service calls, and encodes their results."""
 
     async def start(self) -> None:
-        """Listen before the node serves. Raises OSError if the port is taken."""
+        """Bind the port without serving yet. Raises OSError if it is in use."""
 
     async def serve(self) -> None:
-        """Let calls in."""
+        """Start accepting calls."""
 
     def drain(self) -> None:
-        """The node is about to stop: send callers elsewhere, while it still serves."""
+        """Direct clients to other nodes before shutdown, while still serving."""
 
     async def stop(self, grace_s: float) -> None:
-        """Let no more calls in, and those under way finish within the grace."""
+        """Stop accepting calls, and wait up to `grace_s` for those in flight."""
 
 
 class ListenerProvider(Protocol):
-    """The source of calls: the network, or the program that the node is part of."""
+    """Creates a node's listeners, either for the network or for the program that embeds the node."""
 
     @property
     def address(self) -> Address:
-        """The address that the node tells clients and peers."""
+        """The client address that the node advertises."""
 
     @property
     def certificates(self) -> Certificates | None:
-        """The node's own, for the network; None: plain text."""
+        """The node's TLS certificates, or None for plaintext."""
 
     def listeners(
         self, raft_group: RaftGroup, services: Services, statuses: StatusCollector
     ) -> Sequence[Listener]:
-        """Return the fronts for these services; called once."""
+        """Create the listeners for these services. Called once."""
 
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """The parts of a node."""
+    """The components that a node starts and stops."""
 
     raft_group: RaftGroup
     services: Services
@@ -93,28 +91,28 @@ class Node:
         self._config = config
         self._parts = parts
         self._consensus = parts.raft_group.consensus
-        self.services = parts.services  # for a front within this process
+        self.services = parts.services  # for in-process listeners
         self.client_address = client_address  # advertised
         self._key_monitor = KeyMonitor(parts.raft_group, parts.statuses, config.keys)
         self._tasks: list[asyncio.Task[None]] = []
 
     @property
     def peer_address(self) -> str:
-        """Where the node listens for peers."""
+        """The address on which the node listens for peers."""
         return self._consensus.peer_address
 
     @property
     def members(self) -> frozenset[str]:
-        """The ids of all members, as this node's log has them."""
+        """The ids of all members, according to this node's log."""
         return frozenset(self._consensus.members)
 
     @property
     def http_address(self) -> str:
-        """The advertised address of the status page; empty: there is none."""
+        """The advertised address of the status page; empty if HTTP is off."""
         return self._parts.statuses.http_address
 
     async def start(self) -> None:
-        """Take part in the cluster, then serve clients. Raises OSError if a port is taken."""
+        """Join the cluster, then serve clients. Raises OSError if a port is in use."""
         for listener in self._parts.listeners:
             await listener.start()
         try:
@@ -134,9 +132,9 @@ class Node:
         logger.info("serving clients at %s, peers at %s", self.client_address, self.peer_address)
 
     async def until_leading(self) -> None:
-        """Return when this node leads and has applied everything that was acknowledged before.
+        """Wait until this node is the leader and has applied all acknowledged writes.
 
-        For a cluster of one: that is soon, unless the disk fails.
+        Meant for a single-node cluster, where this is quick unless the disk fails.
         """
         while True:
             try:
@@ -147,12 +145,12 @@ class Node:
             return
 
     def watch_loop(self) -> None:
-        """Measure the event loop's delays and the node's staleness: for a server, not an embedded log."""
+        """Start measuring event loop lag and staleness. An embedded log does not call this."""
         self._parts.raft_group.readiness.start()
         self._consensus.loop_watch.start()
 
     async def stop(self) -> None:
-        """Hand over, stop accepting, let calls finish within the grace, then sync and close the log."""
+        """Transfer leadership, let calls finish within the grace period, then sync and close the log."""
         logger.info("stopping")
         self._consensus.loop_watch.stop()
         self._key_monitor.stop()
@@ -176,7 +174,7 @@ class Node:
         return self._consensus.why_not_voting is None
 
     async def _transfer_leadership(self) -> None:
-        """Let another node lead before this one goes: writes then pause for a moment, not for an election."""
+        """Transfer leadership before shutdown, so that writes do not have to wait for an election."""
         consensus = self._consensus
         if not consensus.is_leader or len(consensus.members) < 2:
             return

@@ -15,12 +15,12 @@ from typing import Final
 from quorumlog.node.config.node_config import Config
 
 logger = logging.getLogger(__name__)
-# For the log's files, peers, the HTTP port and the interpreter. Each of these has a bound of its own.
+# Descriptors reserved for log files, peers, the HTTP port and the interpreter, each of which is bounded.
 _OTHER_DESCRIPTORS: Final = 1024
 
 
 class ServiceManager:
-    """Tells systemd that the node is ready, alive or stopping, by sd_notify(3). Needs NOTIFY_SOCKET.
+    """Notifies systemd that the node is ready, alive or stopping, through sd_notify(3). Needs NOTIFY_SOCKET.
 
     If the unit sets WatchdogSec, systemd restarts a node whose event loop has hung for that long.
     """
@@ -34,7 +34,7 @@ class ServiceManager:
         """Send states such as READY=1."""
         if not self._address:
             return
-        # An address that begins with @ is a name that no file has.
+        # A leading @ denotes a socket in the abstract namespace.
         address = "\0" + self._address[1:] if self._address.startswith("@") else self._address
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifying:
@@ -43,14 +43,14 @@ class ServiceManager:
             logger.warning("failed to notify systemd of %s: %s", states[0], error)
 
     async def keep_alive(self) -> None:
-        """Tell it again and again that the event loop runs."""
+        """Send watchdog notifications for as long as the event loop runs."""
         while self._address and self._watchdog_s:
             self.notify("WATCHDOG=1")
             await asyncio.sleep(self._watchdog_s / 2)
 
 
 def fit_descriptor_limit(config: Config) -> Config:
-    """Raise the limit as far as the system allows; return a configuration whose connections fit into it."""
+    """Raise the limit on open files, and return a configuration whose connection limits fit within it."""
     ports = 1 + (config.wire is not None) + (config.login is not None)  # each has `limits.connections`
     wanted = ports * config.limits.connections + _OTHER_DESCRIPTORS
     limit = _raise_limit(wanted)
@@ -68,7 +68,7 @@ def fit_descriptor_limit(config: Config) -> Config:
 
 
 def _raise_limit(wanted: int) -> int:
-    """Return the new soft limit: the hard one, or else `wanted`, since macOS does not grant its hard one."""
+    """Raise the soft limit to the hard limit, or to `wanted` if that fails as on macOS. Return the result."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != resource.RLIM_INFINITY:
         for limit in (hard, max(soft, wanted)):

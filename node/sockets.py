@@ -1,4 +1,4 @@
-"""TcpListener: the connection handling that the fast wire and the Kafka listener share."""
+"""Connection handling that the fast wire and the Kafka listener share."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ logger = logging.getLogger(__name__)
 
 UNAUTHENTICATED_MAX: Final = 128  # connections per listener with neither a certificate nor a login yet
 _WARN_S: Final = 60.0
-# A client whose machine has vanished is noticed after that time without an answer to the kernel's questions.
+# TCP keepalive timeout, which detects a client whose machine has disappeared.
 _SILENT_S: Final = 30
 
 
@@ -68,7 +68,7 @@ class TcpListener(Generic[_C]):
         self._warned_s = -_WARN_S
 
     async def serve(self) -> None:
-        """Begin to accept requests."""
+        """Start accepting requests."""
         self._is_open = True
 
     def drain(self) -> None:
@@ -143,7 +143,7 @@ class TcpListener(Generic[_C]):
 
 
 def peer_name(address: object) -> str:
-    """Return a peer's address as gRPC writes it, so that quotas and logs know one name."""
+    """Format a peer's address as gRPC does, so that quotas and logs use one name for it."""
     if not isinstance(address, tuple):
         return "unknown"
     host, port = address[:2]
@@ -151,7 +151,7 @@ def peer_name(address: object) -> str:
 
 
 def enable_keepalive(sock: socket.socket | None) -> None:
-    """Have the kernel end the connection of a machine that has vanished."""
+    """Enable TCP keepalive, so that the kernel closes the connection to a dead machine."""
     if sock is None:
         return
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

@@ -1,11 +1,11 @@
-"""python -m quorumlog.node.verify DIRECTORY: check the data directory of a node that does not run.
+"""python -m quorumlog.node.verify DIRECTORY: check the data directory of a stopped node.
 
-Nothing is changed. It checks the owner of the directory; the term and the vote; the manifest; every sealed
-segment, frame by frame, with the chain from each to the next; the last segment as far as it is durable; every
-index against its log; every view and state against a replay of the log from the oldest state; and every
-archive file against its checksum.
+The check is read-only. It covers the directory's identity, the term and vote, the manifest, every frame of
+the sealed segments and the checksum chain between them, the durable part of the last segment, every entry
+index, and the checksum of every archive file. It also replays the log from the oldest snapshot, and compares
+the result with every offset index and snapshot.
 
-Exit codes: 0 nothing is damaged, 1 something is or it cannot be checked, 2 called wrongly.
+Exit codes: 0 no corruption, 1 corruption found or the check is impossible, 2 usage error.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ FAILED = 1
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One finding of the check."""
+    """One corrupt location."""
 
     file: str
     position: int
@@ -71,7 +71,7 @@ class Finding:
 
 @dataclass(slots=True)
 class Report:
-    """The checked parts, and the damage found."""
+    """What was checked, and the corruption that was found."""
 
     directory: str
     node: str = ""
@@ -84,8 +84,8 @@ class Report:
     views_replayed: int = 0  # compared with a replay, byte for byte
     states_replayed: int = 0
     archive_files: int = 0
-    findings: list[Finding] = field(default_factory=list)  # damage
-    notes: list[str] = field(default_factory=list)  # normal after a crash, or mended by the next start
+    findings: list[Finding] = field(default_factory=list)  # corruption
+    notes: list[str] = field(default_factory=list)  # normal after a crash, or repaired at the next start
 
     def damage(self, error: Corrupt) -> None:
         """Add a finding."""
@@ -97,7 +97,7 @@ class CannotVerify(Exception):
 
 
 class _NoOffsetIndexes:
-    """An empty OffsetIndexSource: the replay reads no offset index."""
+    """An empty source of offset indexes, because a replay reads none."""
 
     bases = ()
     archive = no_archive()
@@ -107,7 +107,7 @@ class _NoOffsetIndexes:
 
 
 class Verifier:
-    """One check of one directory."""
+    """Verifies one data directory."""
 
     def __init__(self, path: Path) -> None:
         self.report = Report(str(path))
@@ -186,7 +186,7 @@ class Verifier:
         self._check_archive(SegmentDirectory(self._files, group / "archive"), replay.archived())
 
     def _check_archive(self, directory: SegmentDirectory, listed: set[int]) -> None:
-        """Check all archive files; those that the log names must be there."""
+        """Check all archive files, and that those which the log refers to exist."""
         here = directory.list().archived if self._files.exists(directory.path) else set()
         self.report.archive_files = len(here)
         archive = Archive(directory, Quarantine([], lambda _: True))
@@ -220,7 +220,7 @@ class Verifier:
     def _neighbours(
         self, base: int, after: int, headers: dict[int, SegmentHeader | None], manifest: Manifest
     ) -> Neighbours | None:
-        """Return the neighbours' data about a segment; None if there is nothing to check it by."""
+        """Return what the adjacent segments record about a segment, or None if it cannot be checked."""
         own, following = headers[base], headers[after]
         if following is not None and following.previous_base != base:
             missing = following.previous_base
@@ -237,7 +237,7 @@ class Verifier:
         return Neighbours(base, after, end, ordinal, previous)
 
     def _check_sealed(self, neighbours: Neighbours, identity: LogIdentity, listing: Listing) -> bool:
-        """Check a log file and its index; whether the log file is whole."""
+        """Check a sealed segment and its index. Return whether the segment is intact."""
         base = neighbours.base
         check = LogCheck(self._source(base, "log"), identity, neighbours)
         if not self._passes(check.steps()):
@@ -287,7 +287,10 @@ class Verifier:
 
 
 class _Replay:
-    """Makes views and states again from the log, and compares. Goes on behind a damaged segment."""
+    """Rebuilds offset indexes and snapshots from the log, and compares them with the stored ones.
+
+    After a corrupt segment, it resumes at the next snapshot.
+    """
 
     def __init__(
         self, report: Report, directory: SegmentDirectory, listing: Listing, bases: list[int], whole: set[int]
@@ -311,7 +314,7 @@ class _Replay:
             self._report.notes.append(f"stopped comparing offset indexes and snapshots: {error}")
 
     def archived(self) -> set[int]:
-        """Return the archive files that the log names in its end; none if it cannot be replayed so far."""
+        """Return the archive files that the final state refers to; none if the replay did not reach it."""
         machine, last = self._machine, self._bases[-1]
         if len(self._bases) == 1:
             machine = self._begin(last)
@@ -349,12 +352,12 @@ class _Replay:
         state = self._read(after, "state")
         if state is not None:
             self._report.states_replayed += 1
-            # An older build made one at each roll.
+            # Older builds wrote a snapshot at every segment roll.
             expected = sealable.snapshot() or machine.snapshot()
             inherited = _from_first_release(state, after, expected)
             if inherited is not None:
                 machine.sealed(base)
-                machine.restore(after, inherited)  # as the node did: the next states build on this one
+                machine.restore(after, inherited)  # as the node did: later snapshots build on this one
                 return
             self._compare(after, "state", state, encode_snapshot(after, expected))
         machine.sealed(base)
@@ -384,10 +387,10 @@ class _Replay:
 
 
 def _from_first_release(file: bytes, base: int, expected: bytes) -> bytes | None:
-    """Return the state in a file if it equals `expected` but for fields that the first release lacks.
+    """Return the snapshot in a file if it equals `expected`, ignoring fields that the first release lacks.
 
-    A node that has started from a state of that release has no birth id, and counts the other
-    fields from there.
+    A node that started from a snapshot of that release has no birth id, and counts the other fields from
+    there.
     """
     try:
         state = decode_snapshot(file, base, file_name(base, "state"))
@@ -403,7 +406,7 @@ def _from_first_release(file: bytes, base: int, expected: bytes) -> bytes | None
 
 
 def text_of(report: Report) -> str:
-    """Return the report for people."""
+    """Format the report as text."""
     lines = [
         f"{report.directory}: node {report.node} of cluster {report.cluster}, term {report.term}",
         f"entries {report.first_index} to {report.last_index}, {report.segments} segments, {report.bytes} B",

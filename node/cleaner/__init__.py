@@ -1,16 +1,19 @@
-"""The cleaner: enforces retention, compacts topics and removes redacted bytes. Only the leader runs it.
+"""The cleaner: enforces retention, compacts topics and erases redacted records. Only the leader runs it.
 
-    survey.py      reads the log and the replicated state into Facts
-    overhead.py    measures the indexes, views and snapshots that the size limit counts
-    facts.py       what the planner knows
-    planner.py     decides, without I/O: trim, drop, move or compact
-    layout.py      the planner's choice of which archive files to keep and which to rewrite
-    compaction_steps.py  its choice of the partitions that a compaction rewrites next
-    plan.py        what the planner has decided
-    rewriter.py    writes archive files, copies them to a majority, and publishes them in the log
-    condensing.py  the child process that writes them
-    lag.py         detects that the cleaner falls behind
-    cleaner.py     the loop: survey, plan, execute; and the alarm when it is blocked
+    survey.py            reads the log and the replicated state into Facts
+    facts.py             the planner's input
+    planner.py           decides, without I/O: trim, drop, move or compact
+    layout.py            chooses which archive files to retain and which to rewrite
+    compaction_steps.py  chooses the partitions that a compaction rewrites next
+    plan.py              the planner's output
+    rewriter.py          writes archive files, copies them to a majority, and publishes them in the log
+    rewrite_process.py   runs the child process that writes them
+    cleaner.py           the loop: survey, plan, execute; and the alarm when it is blocked or falls behind
+
+Terms: to *trim* a partition is to advance its start offset. To *drop* a segment is to delete it. To *move*
+records is to copy them from the shared log to their topic's *archive files*. A *purge* erases the bytes of
+redacted records or deleted topics. An *undo* holds the files that a compaction replaced, so that it can be
+reverted.
 
 Every decision becomes a log entry, so all nodes delete the same records. A segment is dropped only when each
 topic has trimmed its records there, has moved them to archive files, or may lose them to a limit of the log.

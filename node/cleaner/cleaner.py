@@ -29,8 +29,8 @@ from quorumlog.storage.errors import StorageError
 logger = logging.getLogger(__name__)
 
 PAUSE_S: Final = 1.0  # between two passes
-REST_PAUSES: Final = 10  # after a topic's rewrite has failed; or as long as the attempt took
-BLOCKED_S: Final = 60.0  # until the alarm; longer than a lagging follower may hold up a drop
+REST_PAUSES: Final = 10  # the backoff after a topic's rewrite fails, at least as long as the attempt took
+BLOCKED_S: Final = 60.0  # before the alarm is raised; longer than a lagging follower may delay a drop
 _SHARE: Final = 20  # a slow survey is followed by a pause this many times as long
 _PARTITIONS_MAX: Final = 4_096  # in one entry
 
@@ -45,7 +45,7 @@ class Cleaner:
         self._term: _Term | None = None
 
     async def lead(self) -> None:
-        """Clean until cancelled. See node/service/duties.py."""
+        """Run cleaning passes until cancelled."""
         self._term = _Term(self._raft_group, self._config, self.stats)
         await self._term.repeat()
 
@@ -58,7 +58,7 @@ class Cleaner:
 
 
 class _Term:
-    """The cleaner's work in one term of this node as the leader."""
+    """The cleaner's state during one term of this node's leadership."""
 
     def __init__(self, raft_group: RaftGroup, config: LogConfig, stats: CleanerStats) -> None:
         self._raft_group = raft_group
@@ -76,7 +76,8 @@ class _Term:
         self._busy: frozenset[int] = frozenset()  # the topics of that round
         self._compacted_at = self._moved_at = 0
         self._failures: dict[int, tuple[str, float]] = {}  # by topic id: why, and when to try again
-        self._blocked: tuple[float, float] | None = None  # for how long, and as of when
+        # For how long it has been blocked, and when that was measured.
+        self._blocked: tuple[float, float] | None = None
         self._alarm = ""
         self._lag = CleanerLag()
 
@@ -180,7 +181,7 @@ class _Term:
         return ""
 
     def _is_outdated(self, facts: Facts) -> bool:
-        """Return whether a limit changed during the survey. The old limit must then delete nothing."""
+        """Return whether a limit changed during the survey, in which case the plan must be discarded."""
         if facts.limits != self._config.retention.agreed(self._machine.log_limits):
             return True
         topics = ((self._machine.topics.with_id(each.topic_id), each) for each in facts.topics.values())
@@ -226,9 +227,10 @@ class _Term:
             logger.warning("cleaner: %s", self._failures[min(failures)][0])
 
     def _report(self, blockers: Sequence[str]) -> None:
-        """Raise the alarm, naming the first cause, when the cleaner has been blocked for a while.
+        """Raise the alarm with the first cause, once the cleaner has been blocked for a while.
 
-        The time between two passes counts up to the longest pause: a suspended process was not blocked.
+        A long gap between two passes counts only as the longest pause, because the process may have been
+        suspended.
         """
         now_s = self._loop.time()
         blocked_s, since_s = self._blocked or (0.0, now_s)

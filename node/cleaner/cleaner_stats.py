@@ -13,5 +13,5 @@ class CleanerStats:
     failures: int = 0  # of a pass, or of one topic within it
     read_bytes: int = 0
     written_bytes: int = 0
-    last_pass_ms: int = 0  # when the last pass ended without a failure, since 1970; 0: none has
-    waiting_bytes: int = 0  # of compacted topics, in sealed segments: not compacted yet
+    last_pass_ms: int = 0  # Unix time of the last successful pass; 0 if there was none
+    waiting_bytes: int = 0  # bytes of compacted topics in sealed segments that await compaction

@@ -36,7 +36,8 @@ def next_step(
     if progress is None:
         progress = _start(topic, files, compaction)
         current = current._replace(dirty_bytes=0, dirty_since_ms=0)
-    elif not progress.tombstones_before:  # earlier steps have kept theirs, so the period must not restart
+    elif not progress.tombstones_before:
+        # Earlier steps retained their tombstones, so the retention period must not restart.
         compaction = compaction._replace(tombstones_before=0)
     groups = _groups_by_file(topic, files, progress.group_size)
     sizes = _sizes_by_group(topic, files, progress.group_size)
@@ -77,7 +78,7 @@ def _start(topic: TopicFacts, files: Sequence[File], compaction: Compaction) -> 
 
 
 def _groups_by_file(topic: TopicFacts, files: Sequence[File], group_size: int) -> list[set[int]]:
-    """Return, for each file, the groups for which it has records (even trimmed ones) or marks a gap."""
+    """Return the partition groups that each file covers, with records (even trimmed ones) or with a gap."""
     groups, begins = [], topic.starts
     for file in files:
         held = layout.beyond(file.ends, begins) | {number for number, size in enumerate(file.sizes) if size}
@@ -105,7 +106,7 @@ def _linked(group: int, shared: Set[frozenset[int]]) -> set[int]:
 def _shared_run(
     files: Sequence[File], groups: Sequence[Set[int]], linked: Set[int], step_bytes: int
 ) -> tuple[int, int]:
-    """Return the bounds of the first consecutive files that these groups share, up to a step's size."""
+    """Return the range of the first consecutive files that these groups share, limited to one step's size."""
     is_shared = [len(each) > 1 and each <= linked for each in groups]
     first = is_shared.index(True)
     end, size = first + 1, files[first].size
@@ -142,7 +143,8 @@ def _compact(
     kept = [(file.sum, file.size) for file, groups in files if groups.isdisjoint(chosen)]
     pending = tuple(each for each in progress.pending if each // progress.group_size not in chosen)
     return current._replace(
-        # New files come first: a kept file may repeat an end of their partitions, which would hide records.
+        # New files come first: a retained file may repeat the end offsets of their partitions, and hide
+        # records.
         parts=[*pieces, *kept],
         next_base=current.next_base if pending else max(current.next_base, progress.next_base),
         redacted_through=topic.hidden.raft_index if topic.hidden and not kept else current.redacted_through,

@@ -17,7 +17,7 @@ class Run(NamedTuple):
 
     topic_id: int
     partition: int
-    end: int  # the offset after them
+    end: int  # the offset after the last record
     size: int
 
 
@@ -34,7 +34,7 @@ class Segment(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """An estimate for a sealed segment. It may be some passes old, so it never decides a deletion."""
+    """How much of a sealed segment is live. The estimate may be stale, so it never decides a deletion."""
 
     next_base: int
     size: int
@@ -46,12 +46,12 @@ class File(NamedTuple):
 
     sum: int
     size: int
-    ends: Sequence[int]  # by partition: the offset up to which it reaches, unless an earlier file does
+    ends: Sequence[int]  # the end offset by partition, unless an earlier file already reaches it
     first_ms: int  # append times; 0: it has no records
     last_ms: int
     next_base: int  # its records are from segments before this one
     sizes: Sequence[int] = ()  # of the bodies, by partition
-    planned_after: int = 0  # a raft index: it reflects the redactions and key rotations up to there
+    planned_after: int = 0  # it reflects the redactions and key rotations up to this raft index
 
 
 class Backlog(NamedTuple):
@@ -82,7 +82,7 @@ class TopicFacts:
     sized_from: Sequence[int] = ()
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
-        """Return whether a run in segment `base` is still read from there, given these archive files."""
+        """Return whether the topic still reads a run from segment `base`, given these archive files."""
         return archived is not None and archived.next_base <= base and run.end > self.starts[run.partition]
 
 
@@ -90,7 +90,7 @@ class TopicFacts:
 class Facts:
     """Everything that the planner knows, as of one survey of the log."""
 
-    now_ms: int  # by the clocks of a majority; 0: unknown, so nothing is old
+    now_ms: int  # from the clocks of a majority; 0 if unknown, so nothing expires
     limits: RetentionLimits
     feature_level: int
     log_start: int  # replicated
@@ -99,10 +99,11 @@ class Facts:
     free_bytes: int
     # All topics that have limits, archive files or redactions, or records in `oldest_segments`.
     topics: Mapping[int, TopicFacts] = field(default_factory=dict)
-    files: Mapping[int, File] = field(default_factory=dict)  # by sum; without corrupt ones
+    files: Mapping[int, File] = field(default_factory=dict)  # by checksum, without corrupt files
     oldest_segments: Sequence[Segment] = ()  # the oldest segments, from `log_start` on
     usage: Sequence[Usage] = ()  # all sealed segments, from `log_start` on
-    # Indexes, views and snapshots, by segment and in total; only if the log's size limit counts them.
+    # The size of indexes and snapshots, by segment and in total. Set only if the log's size limit counts
+    # them.
     overhead: Mapping[int, int] = field(default_factory=dict)
     overhead_bytes: int = 0
     purges: Sequence[int] = ()  # redactions and deletions: the log must start after these entries
@@ -111,8 +112,8 @@ class Facts:
     why_no_rewrites: str = ""  # empty: archive files can be written
     rewrite_bytes_per_s: int = 0
     busy: Set[int] = frozenset()  # topics that are being rewritten
-    resting: Set[int] = frozenset()  # topics whose last rewrite has failed a moment ago
-    compacted_at: int = 0  # the applied index when the last compactions ended, and the last moves
+    resting: Set[int] = frozenset()  # topics that are backing off after a failed rewrite
+    compacted_at: int = 0  # the applied index when the last round of compactions, and of moves, ended
     moved_at: int = 0
 
     def runs_of(self, segment: Segment) -> Iterator[tuple[TopicFacts, Run]]:

@@ -9,7 +9,7 @@ _GAP_S: Final = 20.0  # the most that counts between two samples: the process ma
 
 
 class CleanerLag:
-    """The cleaner is behind if work was due for a whole period, and did not shrink over it."""
+    """Detects a lagging cleaner: work was due for a whole period, and the backlog did not shrink."""
 
     def __init__(self) -> None:
         self._sampled_s = self._elapsed_s = 0.0

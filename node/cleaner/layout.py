@@ -18,7 +18,7 @@ from quorumlog.storage.archive.archived_topic import ArchivedTopic, CompactionPr
 TINY_BYTES: Final = 16 << 10  # a smaller file is always merged
 SMALL_BYTES: Final = 64 << 20
 FAN_IN: Final = 16
-# With half of the allowed files in use, moves write more so that each topic has fewer.
+# Once half of the allowed files are in use, moves merge more, so that each topic has fewer files.
 MANY_FILES: Final = MAX_FILES // 2
 _EAGER_BYTES: Final = 1 << 20
 
@@ -33,9 +33,9 @@ class LoggedRecords(NamedTuple):
 
 
 def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
-    """Return whether some offsets are in neither files nor log.
+    """Return whether some offsets are covered by neither the archive files nor the log.
 
-    Release 35a39b7 dropped files that had no records.
+    This can happen because release 35a39b7 deleted files without records.
     """
     last = files.get(topic.archived.files[-1]) if topic.archived.files else None
     if (last is None and topic.archived.files) or topic.archived.progress:  # a compaction closes gaps
@@ -65,7 +65,7 @@ def moved(
     logged: LoggedRecords | None,
     step_bytes: int,
 ) -> Layout | None:
-    """Return the layout with the logged records added and redacted ones removed; None if a file is corrupt.
+    """Return the layout with logged records added and redacted ones removed; None if a file is corrupt.
 
     `archived` is the topic's files, or those of its undo. Redacted files beyond `step_bytes` are left as they
     are.
@@ -117,18 +117,18 @@ def compacted(topic: TopicFacts, kept: Sequence[File], next_base: int) -> Layout
 
 
 def by_group(piece: Piece, ends: Sequence[int], progress: CompactionProgress) -> list[Piece]:
-    """Divide a piece that reaches these ends into one for each group of partitions that it covers."""
+    """Split a piece with these end offsets into one piece per partition group."""
     groups = {number // progress.group_size for number in beyond(ends, piece.starts)}
     return [piece._replace(partitions=progress.partitions_of(group)) for group in sorted(groups)]
 
 
 def beyond(offsets: Sequence[int], others: Sequence[int]) -> set[int]:
-    """Return the partitions whose offset exceeds the other one."""
+    """Return the partitions in which the first offset is higher than the second."""
     return set(compress(count(), map(gt, offsets, others)))
 
 
 def reached(offsets: Sequence[int], files: Sequence[File]) -> list[int]:
-    """Return for each partition the highest of its offset and its ends in these files."""
+    """Return each partition's offset, raised to its highest end offset in these files."""
     return list(map(max, zip_longest(offsets, *(file.ends for file in files), fillvalue=0)))
 
 
@@ -167,7 +167,10 @@ def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File])
 
 
 def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_eager: bool) -> int:
-    """Count the last files to merge with `size` new bytes. Compacted ones end within `clean`."""
+    """Return how many of the last files to merge with `size` new bytes.
+
+    Compacted files end within `clean`.
+    """
     merged = largest = 0
     for number, file in enumerate(reversed(kept), start=1):
         if _covers(clean, file.ends) or file.size >= SMALL_BYTES:
@@ -184,7 +187,7 @@ def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_ea
 def _cleaned(
     topic: TopicFacts, archived: ArchivedTopic, kept: Sequence[File], step_bytes: int
 ) -> tuple[list[tuple[int, int] | Piece], bool]:
-    """Return parts that rewrite the files with redacted records or an old key, and whether some are left."""
+    """Return parts that rewrite files with redacted records or an old key, and whether more files remain."""
     parts: list[tuple[int, int] | Piece] = [(file.sum, file.size) for file in kept]
     hidden = topic.hidden
     if hidden is None or archived.redacted_through >= hidden.raft_index:
@@ -215,7 +218,8 @@ def _is_unclean(topic: TopicFacts, archived: ArchivedTopic, begins: Sequence[int
         return True
     for partition, offsets in hidden.offsets.items():
         if partition < len(ends) and ends[partition]:
-            # Redacting a trimmed record removes the trimmed records before it, too: its key is not known.
+            # Redacting a trimmed record also erases the trimmed records before it, because its key is
+            # unknown.
             end = max(ends[partition], topic.starts[partition])
             if bisect_left(offsets, begins[partition]) < bisect_left(offsets, end):
                 return True

@@ -14,14 +14,14 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.storage.errors import StorageError
 
-# Offset and append time of each partition's first unexpired record, by everything that this depends on.
+# Caches the offset and append time of each partition's first unexpired record, keyed by all its inputs.
 _Unexpired: TypeAlias = dict[tuple[object, ...], dict[int, tuple[int, int]]]
 
 
 class LimitSurvey:
-    """Finds the cut offsets in the catalogue.
+    """Finds the offsets at which the age and size limits trim each partition.
 
-    It reads a file only when a partition's oldest record has expired.
+    It uses the catalogue, and reads a file only when a partition's oldest record has expired.
     """
 
     def __init__(self, raft_group: RaftGroup) -> None:
@@ -32,7 +32,7 @@ class LimitSurvey:
         self._now_ms = 0
 
     async def add_to(self, facts: Facts) -> list[str]:
-        """Complete the facts. Return a problem for each topic whose limits could not be checked."""
+        """Add the offsets to the facts. Return a problem for each topic whose limits could not be checked."""
         known = self._unexpired if facts.now_ms >= self._now_ms else {}
         self._unexpired, self._now_ms, problems = {}, facts.now_ms, []
         log_age_ms = int((facts.limits.age_s or 0) * 1000)

@@ -16,7 +16,7 @@ _STEP_SEGMENTS: Final = 256  # measured in one pass; until all are, the size lim
 
 
 class Overhead:
-    """Measures each segment once, in a thread, and keeps a running total."""
+    """Totals the indexes and snapshots of sealed segments. It measures each segment once, in a thread."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._log = raft_group.log
@@ -25,7 +25,7 @@ class Overhead:
         self._total = 0
 
     async def add_to(self, facts: Facts) -> None:
-        """Add the sizes from the log's start on."""
+        """Add the sizes of all retained segments to the facts."""
         log, sizes = self._log, self._sizes
         while sizes and next(iter(sizes)) < facts.log_start:
             self._total -= sizes.popitem(last=False)[1]

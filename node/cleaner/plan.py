@@ -20,7 +20,7 @@ class Piece(NamedTuple):
 
 
 class Layout(NamedTuple):
-    """The archive files that a topic gets; the other fields are those of ArchivedTopic."""
+    """A topic's archive files after a rewrite. The other fields are those of ArchivedTopic."""
 
     parts: Sequence[tuple[int, int] | Piece]  # checksum and size of a retained file, or new files
     next_base: int
@@ -41,7 +41,7 @@ class Layout(NamedTuple):
 
 
 class Compaction(NamedTuple):
-    """What a compaction may remove; see RewriteRequest."""
+    """The rules for which records a compaction may remove."""
 
     young_after_ms: int
     tombstones_before: int
@@ -57,7 +57,7 @@ class Rewrite(NamedTuple):
 
 
 class Drop(NamedTuple):
-    """The log starts with segment `base`."""
+    """Deletes the segments before `base`."""
 
     base: int
     starts: Mapping[int, Sequence[int]]  # of the topics that lose records to a limit of the log
@@ -70,10 +70,10 @@ class Plan:
     trims: dict[int, Sequence[int]] = field(default_factory=dict)  # new start offsets, by topic id
     drop: Drop | None = None
     rolls: bool = False  # the active segment must be sealed
-    settles: list[int] = field(default_factory=list)  # topics whose undo ends
+    settles: list[int] = field(default_factory=list)  # topics whose undo files are deleted
     releases: dict[int, Rewrite] = field(default_factory=dict)  # by topic id; they only release files
     rewrites: list[Rewrite] = field(default_factory=list)  # valid only after all `trims`
-    keep_free_bytes: int = 0  # of the disk, during the rewrites
+    keep_free_bytes: int = 0  # disk space to leave free during the rewrites
     waiting_bytes: int = 0  # of compacted topics: sealed and old enough, but not compacted yet
     due_bytes: int = 0  # an estimate of what all due compactions and moves have to read
     blockers: list[str] = field(default_factory=list)  # why a due deletion is blocked

@@ -22,24 +22,25 @@ from quorumlog.node.cleaner.layout import LoggedRecords, highest
 from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 
-LEAST_PART: Final = 100  # a start moves when it trims 1% of the partition; else each pass would add an entry
+LEAST_PART: Final = 100  # trim only when at least 1% of a partition goes, or each pass would add an entry
 COMPACT_BYTES: Final = 1 << 20  # less is not worth a file
 # New records may reach 50% of the retained ones. Each record is then written about three times, and the files
 # take 1.5 times the size of the live data.
 NEW_SHARE: Final = 2
-FREED_BYTES: Final = 64 << 20  # that a move has to free, besides at least half of its segments
-STEP_BYTES: Final = 1 << 30  # of the log that one round of moves empties, or that one of compactions reads
+FREED_BYTES: Final = 64 << 20  # a move must free this much, and at least half of its segments
+STEP_BYTES: Final = 1 << 30  # the input limit of one round of moves or compactions
 # A step of a compaction takes an eighth of its topic, which bounds the extra disk space. It takes at least
 # what the rate limit allows in STEP_S, since each step starts a process.
 STEPS: Final = 8
 STEP_S: Final = 2
 STEP_TOPICS: Final = 1_000  # in one round: they share a child process
 KEEP_FREE_BYTES: Final = 128 << 20  # for new records; a move may still use half of what is free
-LOW_BYTES: Final = 2 * KEEP_FREE_BYTES  # with less free, nothing is held for lagging nodes or backups
+# With less free space, nothing is retained for lagging nodes or backups.
+LOW_BYTES: Final = 2 * KEEP_FREE_BYTES
 
 
 def plan(facts: Facts) -> Plan:
-    """Return what to do now."""
+    """Return the actions of the next cleaning pass."""
     result = Plan()
     is_held = facts.is_backing_up and facts.free_bytes >= LOW_BYTES
     is_limit_waiting = _drop(facts, result, is_held=is_held)
@@ -73,7 +74,7 @@ def _last_boundary(facts: Facts) -> int:
 
 
 def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[Rewrite]) -> None:
-    """Compactions and moves take turns, and a purge waits for one round of compactions at most."""
+    """Choose the next rewrites. Compactions and moves alternate; a purge waits for at most one round."""
     has_turn = facts.compacted_at <= facts.moved_at and all(
         facts.compacted_at < each for each in facts.purges
     )
@@ -91,7 +92,7 @@ def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[
 
 
 def _after(facts: Facts, result: Plan) -> Facts:
-    """Return the facts without the records and segments that are deleted anyway."""
+    """Return the facts as they will be after the planned trims and drops."""
     trimmed = {each: replace(facts.topics[each], starts=starts) for each, starts in result.trims.items()}
     facts, drop = replace(facts, topics={**facts.topics, **trimmed}), result.drop
     if drop is None:
@@ -137,7 +138,7 @@ def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
 
 
 def _drop(facts: Facts, result: Plan, *, is_held: bool) -> bool:
-    """Drop the oldest deletable segments. Return whether only protected records retain the next ones."""
+    """Drop the oldest deletable segments. Return whether only protected records keep the next ones alive."""
     rest, starts = facts.log_bytes, dict[int, list[int]]()
     last_purge, overhead = max(facts.purges, default=0), facts.overhead_bytes
     for group in _groups(facts.oldest_segments):
@@ -166,7 +167,7 @@ def _is_needed(facts: Facts, segment: Segment) -> bool:
 
 
 def _pinning(facts: Facts, segment: Segment) -> str:
-    """Return the name of a topic whose undo would end with the segment, at a feature level below 3."""
+    """Return the name of a topic whose undo needs the segment. Applies only below feature level 3."""
     for topic in facts.topics.values() if facts.feature_level < 3 else ():
         if topic.archived.before is not None and topic.archived.before.next_base < segment.next_base:
             return topic.name
@@ -221,7 +222,7 @@ def _if_worthwhile(new: int, start: int, end: int) -> int:
 
 
 def _starts_by_log_limits(facts: Facts, topic: TopicFacts, cutoff_ms: float) -> Sequence[int]:
-    """Return the starts after the archived records that are beyond a limit of the log."""
+    """Return start offsets that trim the archived records beyond a limit of the log."""
     starts: Sequence[int] = [
         _if_worthwhile(min(young, end), start, end)
         for young, start, end in zip(topic.log_young_from, topic.starts, topic.logged_from, strict=False)
@@ -256,7 +257,7 @@ def _size_cutoff_ms(facts: Facts) -> float:
 
 
 def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
-    """End an expired undo, or release the files that the topic's starts have passed."""
+    """Delete an expired undo, or release the archive files that are fully trimmed."""
     undo, is_level_3 = topic.archived.before, facts.feature_level >= 3
     if undo is not None and (
         undo.archived_ms + facts.limits.clean_undo_s * 1000 <= facts.now_ms
@@ -461,7 +462,7 @@ def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequenc
 def _logged(
     facts: Facts, segments: Sequence[Segment]
 ) -> tuple[dict[int, LoggedRecords], dict[int, LoggedRecords]]:
-    """Return by topic id what the topics need of these segments, and what their undos need."""
+    """Return the records in these segments that each topic still needs, and those that its undo needs."""
     logged, undo_logged = dict[int, LoggedRecords](), dict[int, LoggedRecords]()
     for segment in segments:
         for topic, run in facts.runs_of(segment):

@@ -17,10 +17,9 @@ MODULE: Final = "quorumlog.storage.archive"
 
 
 async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> list[Outcome]:
-    """Execute orders on this node. Cancellation ends the child process.
+    """Execute rewrite orders on this node. Cancellation kills the child process.
 
-    Afterwards the archive has the files of each topic whose orders all succeeded, and no files of the others.
-    Raises OSError.
+    A topic's files are added to the archive only if all of its orders succeed. Raises OSError.
     """
     archive = log.archive
     archive.prepare()
@@ -56,7 +55,7 @@ def _converse(process: subprocess.Popen[str], orders: Sequence[RewriteRequest]) 
     printed, problem = "", "the rewrite process exited before reading its input"
     with suppress(BrokenPipeError), process:  # it exited early
         process.stdin.write("".join(order.to_json() + "\n" for order in orders) + "\n")
-        process.stdin.flush()  # and stays open: the process ends with this one
+        process.stdin.flush()  # stdin stays open, so that the child exits if this process dies
         printed, problem = process.stdout.read(), process.stderr.read().strip()[-500:]
     outcomes = [outcome_from_json(line) for line in printed.split("\n")[:-1]]
     failure = RewriteFailed(problem or f"the rewrite process exited with code {process.returncode}")

@@ -1,8 +1,8 @@
-"""Executes the planner's rewrites.
+"""Executes the planner's rewrites in three steps.
 
-condense  the leader writes the new archive files in a child process
-spread    a majority of the nodes copies them
-name      an ArchiveTopic entry for each topic makes all nodes read them
+1. The leader writes the new archive files in a child process.
+2. A majority of the nodes copies them.
+3. An ArchiveTopic entry for each topic publishes them.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from quorumlog.storage.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 
-SPREAD_S: Final = 120.0  # without progress
+SPREAD_S: Final = 120.0  # the timeout for copying files to a majority without progress
 # Then the files are abandoned: the other nodes may lack space for them, which a smaller rewrite can free.
 SPREAD_ATTEMPTS: Final = 5
 _RETRY_S: Final = 1.0
@@ -72,9 +72,10 @@ class Rewriter:
         self.problems: list[str] = []  # why the files of the running step are not published yet
 
     async def abandon_unpublished(self) -> None:
-        """Let all nodes delete the files of earlier attempts. No rewrite may be running. Raises raft.errors.
+        """Make all nodes delete the unpublished files of earlier attempts. Raises raft.errors.
 
-        An entry repeats the topic's file list. The state machine then refuses anything planned before it.
+        No rewrite may be running. An entry repeats the topic's file list, after which the state machine
+        refuses anything planned before it.
         """
         operations = []
         for topic_id, replaces in sorted(self._raft_group.consensus.take_unpublished().items()):
@@ -89,11 +90,17 @@ class Rewriter:
 
     @property
     def _can_abandon(self) -> bool:
-        """Below level 3, the entry would end the topic's undo and reset the age of its tombstones."""
+        """Return whether abandoning is safe.
+
+        Below level 3 it would end the undo and reset the tombstones' age.
+        """
         return self._machine.feature_level >= 3
 
     async def rewrite(self, rewrites: Sequence[Rewrite], keep_free_bytes: int = 0) -> dict[int, str]:
-        """Return by topic id why a rewrite has failed. Raises StorageError, OSError, raft.errors."""
+        """Execute rewrites, and return the failures by topic id.
+
+        Raises StorageError, OSError, raft.errors.
+        """
         orders: list[list[RewriteRequest]] = []
         for rewrite in rewrites:
             orders.append([order async for order in self._orders(rewrite, keep_free_bytes)])
@@ -141,7 +148,8 @@ class Rewriter:
                     and not topic.name.startswith(delays.PREFIX),
                     redacted=tuple(_within(hidden.items(), ends)),
                     keys=self._raft_group.encryption.keyring.to_text(),
-                    key_id=self._machine.current_key.key_id or 0,  # never a key that the log has not named
+                    # Never a key that is not recorded in the log.
+                    key_id=self._machine.current_key.key_id or 0,
                     young_after_ms=compaction.young_after_ms,
                     keep_free_bytes=keep_free_bytes,
                     rewinds=tuple(self._machine.clock_changes.rewinds),
@@ -153,7 +161,7 @@ class Rewriter:
         return bases[bisect_left(bases, first) : bisect_left(bases, layout.log_end)]
 
     def _ends(self, rewrite: Rewrite, layout: Layout, piece: Piece) -> Sequence[int]:
-        """Return by partition the offset up to which a piece reaches; 0 outside its partitions."""
+        """Return a piece's end offset by partition; 0 for partitions that it does not cover."""
         ends, offset_indexes = [0] * len(piece.starts), self._log.offset_indexes
         for number in _partitions(piece):
             ends[number] = max(
@@ -165,8 +173,9 @@ class Rewriter:
         return ends
 
     def _problem(self, outcomes: Iterable[Outcome]) -> str:
-        """Request the repair of a corrupt source now: the scrub may take days to find it, and redactions
-        wait.
+        """Describe a failure.
+
+        If a source file is corrupt, request its repair: a scrub may take days to find it.
         """
         error = next(each for each in outcomes if not isinstance(each, RewriteResult))
         if isinstance(error, Corrupt) and (file := SealedFile.named(error.file)) is not None:
@@ -176,7 +185,10 @@ class Rewriter:
         return str(error)
 
     async def _spread(self, written: list[_Written]) -> list[_Written]:
-        """Return the rewrites whose files a majority has. A retry offers the same files."""
+        """Copy the new files to a majority, and return the rewrites that succeeded.
+
+        A retry offers the same files.
+        """
         try:
             for attempt in count(1):
                 written = [each for each in written if self._is_wanted(each[0])]
@@ -197,7 +209,7 @@ class Rewriter:
         return written
 
     def _is_wanted(self, rewrite: Rewrite) -> bool:
-        """Return whether a compaction's settings still hold: the lag may have been raised since it began."""
+        """Return whether a compaction is still valid: its minimum lag may have been raised since it began."""
         topic = self._machine.topics.with_id(rewrite.topic.topic_id)
         archived = self._machine.archives.topics.get(rewrite.topic.topic_id, NOT_ARCHIVED)
         if topic is None or archived.raft_index != rewrite.topic.archived.raft_index:
@@ -292,7 +304,7 @@ def _add_step(
 
 
 def _earliest(one: int, other: int) -> int:
-    """Return the earliest time; 0 stands for none."""
+    """Return the earliest time, ignoring zeros."""
     return min(one or other, other or one)
 
 

@@ -31,7 +31,7 @@ from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.rewinds import rewound_ms
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
-# Bounds of `Facts.oldest_segments`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
+# Limits on `Facts.oldest_segments`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
 OLDEST_SEGMENTS: Final = 256
 OLDEST_RUNS: Final = 100_000
 # How much of `Facts.usage` one survey refreshes: a segment takes 0.1 ms of the event loop, a run 2 us.
@@ -52,15 +52,16 @@ class Survey:
         self._limits = LimitSurvey(raft_group)
         self._files_budget = YieldBudget()
         self._overhead = Overhead(raft_group)
-        self._rewinds = tuple(self._machine.clock_changes.rewinds)  # that the remembered times follow
-        self._segments: dict[int, Segment] = {}  # the last front, by base
+        # The rewinds that the cached times reflect.
+        self._rewinds = tuple(self._machine.clock_changes.rewinds)
+        self._segments: dict[int, Segment] = {}  # the oldest segments at the last survey, by base
         self._last_oldest: tuple[Sequence[int], list[Segment]] = (
             (),
             [],
-        )  # if complete; with the bases it is of
+        )  # the last complete result, and the segment bases that it covers
         self._oldest_topics: set[int] = set()
         self._usage: dict[int, Usage] = {}  # by base
-        self._usage_base = 0  # the next one to renew
+        self._usage_base = 0  # the next segment to refresh
         self._files: dict[int, File] = {}
         self._listed: dict[int, TopicFiles] = {}  # by topic id: the version that is in `_files`
         self._differences: Differences | None = None  # changes when files are added or removed
@@ -69,7 +70,7 @@ class Survey:
         self._backlogs: dict[int, tuple[object, Backlog]] = {}  # with what they depend on
 
     async def look(self, limits: RetentionLimits) -> Facts:
-        """Return the facts."""
+        """Collect and return the current facts."""
         machine, log, now_ms = self._machine, self._log, self._consensus.retention_time_ms
         self.problems = []
         if self._rewinds != (rewinds := tuple(machine.clock_changes.rewinds)):
@@ -100,7 +101,7 @@ class Survey:
         return facts
 
     def unremoved(self) -> dict[int, int]:
-        """Return, by topic id, how far redactions are erased from replaced files still on disk."""
+        """Return how far each topic's redactions are erased from replaced files that are still on disk."""
         through: dict[int, int] = {}
         for sum_ in self._log.archive.differences.unlisted & self._origins.keys():
             topic_id, index = self._origins[sum_]
@@ -140,7 +141,7 @@ class Survey:
             if segment.is_boundary and not has_snapshot:
                 self._log.report_missing_snapshot(
                     next_base
-                )  # no peer may have it: the next snapshot will do, too
+                )  # possibly no peer has it, so accept the next snapshot too
                 is_complete = False
             oldest_segments.append(segment._replace(is_boundary=has_snapshot))
             self._segments[base] = segment
@@ -155,7 +156,7 @@ class Survey:
         return oldest_segments
 
     async def _segment(self, base: int) -> Segment | None:
-        """Return None if the segment's view is not on disk yet, or corrupt, or was dropped meanwhile."""
+        """Describe a segment; None if its offset index is not written yet, is corrupt, or was deleted."""
         try:
             if (offset_index := await self._offset_index(base)) is None:
                 return None
@@ -174,7 +175,7 @@ class Survey:
         )
 
     async def _offset_index(self, base: int) -> SealedOffsetIndex | None:
-        """Open a view without evicting those of readers. Raises Corrupt."""
+        """Open an offset index without evicting those that readers use. Raises Corrupt."""
         log = self._log
 
         def lookup() -> SealedOffsetIndex | None:
@@ -200,7 +201,7 @@ class Survey:
         return usage
 
     def _copies_of(self, run: Run, base: int) -> int:
-        """Return how often a move would copy the run: for its topic, and for the topic's undo."""
+        """Return how many copies of the run a move would write, for its topic and for the topic's undo."""
         topic = self._machine.topics.with_id(run.topic_id)
         if topic is None or run.end <= topic.partitions[run.partition].start_offset:
             return 0
@@ -286,7 +287,7 @@ class Survey:
                     await self._files_budget.spend(_ITEM_US)
 
     async def _add_backlogs(self, facts: Facts) -> None:
-        """Count what compacted topics have in the log."""
+        """Count the uncompacted records that compacted topics have in the log."""
         known, self._backlogs = self._backlogs, {}
         for topic in (each for each in facts.topics.values() if each.settings.is_compacted):
             key, backlog = known.get(topic.topic_id, (None, None))

@@ -45,8 +45,8 @@ FORMAT: Final = 2
 DIRECTORY_ID_BYTES: Final = 16
 NEW: Final = "new"
 COMPLETE: Final = "complete"
-ADOPTED: Final = "adopted"  # a copy: its files may still name the original directory
-UNSAID: Final = "unsaid"  # format 1 did not say
+ADOPTED: Final = "adopted"  # a copy whose files may still have the original directory's id
+UNSAID: Final = "unsaid"  # format 1 has no such field
 _NAME: Final = "node-id"
 _FORMAT: Final = re.compile(r"quorumlog node directory (\d+)\n")
 _TEXTS: Final = {
@@ -86,7 +86,7 @@ class Identity:
     node: str
     cluster: str
     directory_id: bytes  # 16 bytes
-    files: str  # NEW: the group's files are being made; COMPLETE: they are there; ADOPTED; UNSAID
+    files: str  # NEW while the group's files are being created, then COMPLETE; or ADOPTED or UNSAID
 
     def encode(self) -> bytes:
         """Return the file's bytes."""
@@ -131,7 +131,7 @@ class NodeDirectory:
 
     @property
     def directory_id(self) -> bytes:
-        """Its id, 16 bytes."""
+        """The directory's 16-byte id."""
         return self.identity.directory_id
 
     @property
@@ -147,7 +147,7 @@ class NodeDirectory:
         return self.identity.files in (COMPLETE, ADOPTED)
 
     def log_identity(self, cluster_id: bytes) -> LogIdentity:
-        """Return the identity that the log in it must have."""
+        """Return the identity that the directory's log must have."""
         return LogIdentity(cluster_id, 0, self._expected_id)
 
     @property

@@ -64,7 +64,7 @@ EVERYTHING: Final = Grant(frozenset(ROLES), source="no grants are defined, and i
 
 
 class Entry(NamedTuple):
-    """The permissions of some clients, as written."""
+    """The permissions of some clients, as written in the file or the log."""
 
     clients: Sequence[str]  # patterns
     roles: frozenset[str]  # of the built-in roles
@@ -87,7 +87,7 @@ class Entry(NamedTuple):
 
 @dataclass(slots=True)
 class GrantTable:
-    """Grants, each for some clients. Patterns are compiled on demand, per client."""
+    """A table of grants. Patterns are compiled on demand, per client."""
 
     entries: Sequence[Entry] = ()
     _known: dict[str, Sequence[Grant]] = field(default_factory=dict)
@@ -104,7 +104,7 @@ class GrantTable:
 
     @classmethod
     def agreed(cls, grants: Iterable[entry_pb2.Grant], roles: Iterable[entry_pb2.NamedRole]) -> GrantTable:
-        """Return the table that the log holds."""
+        """Return the table of the replicated grants."""
         named = {role.name: role.rights for role in roles}
         entries = []
         for grant in grants:
@@ -121,7 +121,7 @@ class GrantTable:
 
 
 def granted(client: Identity, in_file: Sequence[Grant] | None, in_log: GrantTable) -> Sequence[Grant]:
-    """Return a client's effective grants. `in_file`: those in the node's table, or None without one."""
+    """Return a client's effective grants. `in_file` has those of the node's file, or None without a file."""
     if in_file is None and not in_log.entries and not client.user_version:
         if client.roles:
             return (Grant(client.roles, source="the roles in its certificate"),)
@@ -154,7 +154,7 @@ def pattern(texts: tuple[str, ...]) -> re.Pattern[str]:
 
 
 def _expression(text: str) -> str:
-    """Match each part between stars at its first occurrence, without backtracking, so no name is slow."""
+    """Return a regular expression for a glob. It never backtracks, so no name is slow to match."""
     first, *rest = map(re.escape, re.split(r"\*+", text))
     if not rest:
         return first

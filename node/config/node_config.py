@@ -59,7 +59,10 @@ _Value = TypeVar("_Value")
 
 
 class ConfigError(ValueError):
-    """The configuration cannot be used: `source` (file, variable, flag), `key`, what is wrong with it."""
+    """The configuration is invalid.
+
+    It names the `source` (file, variable or flag), the `key` and the problem.
+    """
 
     def __init__(self, source: str, key: str, problem: str) -> None:
         super().__init__(f"{source}: {key}: {problem}" if key else f"{source}: {problem}")
@@ -69,7 +72,7 @@ class ConfigError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """The address that a service listens on, and the one under which others reach it."""
+    """The address that a service listens on, and its advertised address."""
 
     listen: Address
     advertised: Address
@@ -135,7 +138,7 @@ class TlsConfig:
 
 @dataclass(frozen=True, slots=True)
 class ShownSetting:
-    """A setting as it was written, and its source; without a source it is not set."""
+    """A setting's raw text and its source, for display. An unset one has no source."""
 
     key: str
     value: str
@@ -173,7 +176,7 @@ class Config:
 
     @property
     def cluster_id(self) -> bytes:
-        """The id that stands for the cluster's name in files and handshakes: 16 bytes."""
+        """The 16-byte id, derived from the cluster's name, that files and handshakes carry."""
         return hashlib.blake2b(self.cluster.encode(), digest_size=CLUSTER_ID_BYTES).digest()
 
 
@@ -214,7 +217,7 @@ def gather(arguments: argparse.Namespace, environment: Mapping[str, str]) -> dic
 
 
 def known(values: Mapping[str, object], source: str) -> dict[str, RawSetting]:
-    """Return values by their keys as given by `source`. Raises ConfigError for a key that does not exist."""
+    """Return the values that `source` gives, by key. Raises ConfigError for an unknown key."""
     return {_known(key, source).key: RawSetting(value, source) for key, value in values.items()}
 
 
@@ -273,9 +276,9 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, RawSetting]:
 
 
 def _is_meant_for_a_node(variable: str) -> bool:
-    """Tell a misspelt setting from a variable of another of the project's programs.
+    """Return whether an unknown environment variable is a misspelt setting, not another program's.
 
-    Only sections have two underscores; a plain name is a setting if it resembles one.
+    Only sections have two underscores. A plain name counts as a setting if it resembles one.
     """
     plain = [key.upper() for key in SETTINGS if "." not in key]
     name = variable.removeprefix(ENVIRONMENT_PREFIX)
@@ -419,14 +422,15 @@ class _Builder:
                 raise self._wrong(f"{section}.advertised", f"{section}.listen to be set as well")
             return None
         if listen.is_wildcard and self._optional(f"{section}.advertised", Address) is None:
-            # A client that reaches one port most likely reaches the other, and can do without this one.
+            # A client that reaches the client port probably reaches this one too, and can fall back if it
+            # cannot.
             return Endpoint(listen, Address(client_advertised.host, listen.port))
         return Endpoint(listen, self._advertised(section, listen))
 
     def _members(self, node_id: str, peer_listen: Address) -> tuple[dict[str, Address], Address]:
         """Return the initial members of a new cluster, and this node's peer address."""
         given = self._optional("peers", object)
-        if given is None:  # a cluster of one
+        if given is None:  # a single-node cluster
             own = self._advertised("peer", peer_listen)
             return {node_id: own}, own
         if isinstance(given, PeerNames):

@@ -1,4 +1,4 @@
-"""Parsers for configuration values: durations, sizes, addresses and names.
+"""Parsers for configuration values: durations, sizes, addresses, names and peers.
 
 Each parser takes a value from TOML or the environment (text, or a TOML number). It returns the typed value,
 or raises BadValue, which says what was expected.
@@ -15,7 +15,7 @@ from quorumlog.proto.units import DURATION, SIZE, duration_us, size_bytes
 
 _DURATION_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
-# A node's name appears in file names, addresses of metrics and on the peer wire: keep it plain and short.
+# A node's name appears in file names, metrics and peer messages, so it must be short and plain.
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
 _WILDCARD_HOSTS = frozenset(("", "0.0.0.0", "::", "*"))
@@ -31,7 +31,10 @@ class BadValue(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Host and TCP port. As text `host:port`, an IPv6 host in brackets; port 0 means 'choose a free one'."""
+    """A host and a TCP port, written `host:port` with an IPv6 host in brackets.
+
+    Port 0 means any free port.
+    """
 
     host: str
     port: int
@@ -42,12 +45,12 @@ class Address:
 
     @property
     def is_wildcard(self) -> bool:
-        """Whether it names every interface: good to listen on, useless to connect to."""
+        """Whether it is a wildcard address, which can be listened on but not advertised."""
         return self.host in _WILDCARD_HOSTS
 
     @property
     def is_loopback(self) -> bool:
-        """Whether only this machine reaches it."""
+        """Whether it is a loopback address."""
         try:
             return ip_address(self.host).is_loopback
         except ValueError:
@@ -55,7 +58,7 @@ class Address:
 
     @property
     def is_number(self) -> bool:
-        """Whether the host is an IP address, which needs no look-up."""
+        """Whether the host is an IP address, which needs no DNS lookup."""
         try:
             ip_address(self.host)
         except ValueError:
@@ -68,7 +71,7 @@ class Address:
 
 
 def parse_duration(value: object) -> float:
-    """Return seconds from text such as `400ms` or `1h30m`. A bare number has no unit: refused."""
+    """Parse a duration such as `400ms` or `1h30m` into seconds. The unit is required."""
     try:
         return duration_us(str(value)) / 1e6
     except ValueError:
@@ -76,7 +79,7 @@ def parse_duration(value: object) -> float:
 
 
 def parse_size(value: object) -> int:
-    """Return bytes from text such as `64MiB`, or from a whole number of bytes."""
+    """Parse a size such as `64MiB`, or a plain number, into bytes."""
     try:
         return size_bytes(str(value))
     except ValueError:
@@ -84,24 +87,24 @@ def parse_size(value: object) -> int:
 
 
 def duration_text(duration_ms: int) -> str:
-    """Return milliseconds as text that parse_duration() takes, in the largest unit without a remainder."""
+    """Format milliseconds for parse_duration(), in the largest unit that divides them."""
     return _in_largest_unit(duration_ms, _DURATION_UNITS_MS)
 
 
 def size_text(size: int) -> str:
-    """Return bytes as text that parse_size() takes, in the largest binary unit without a remainder."""
+    """Format bytes for parse_size(), in the largest binary unit that divides them."""
     return _in_largest_unit(size, {"B": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30})
 
 
 def _in_largest_unit(amount: int, units: Mapping[str, int]) -> str:
-    """`units`: ascending by size."""
+    """Format a number in the largest unit that divides it. `units` are in ascending order."""
     fitting = [unit for unit, size in units.items() if amount and amount % size == 0]
     unit = fitting[-1] if fitting else next(iter(units))
     return f"{amount // units[unit]}{unit}"
 
 
 def parse_count(value: object) -> int:
-    """Return a whole number, 0 or above."""
+    """Parse a non-negative integer."""
     if isinstance(value, str) and value.strip().isascii() and value.strip().isdigit():
         return int(value)
     if isinstance(value, int) and not isinstance(value, bool) and value >= 0:
@@ -110,21 +113,21 @@ def parse_count(value: object) -> int:
 
 
 def parse_text(value: object) -> str:
-    """Return text that is not empty and holds no control characters."""
+    """Parse non-empty text without control characters."""
     if isinstance(value, str) and value and value.isprintable():
         return value
     raise BadValue("text")
 
 
 def parse_name(value: object) -> str:
-    """Return the name of a node or cluster: 1 to 64 of [A-Za-z0-9._-], a letter or digit first."""
+    """Parse a node or cluster name: 1 to 64 of [A-Za-z0-9._-], starting with a letter or digit."""
     if isinstance(value, str) and _NAME.fullmatch(value):
         return value
     raise BadValue("1 to 64 letters, digits, '.', '_' or '-', beginning with a letter or digit")
 
 
 def parse_address(value: object) -> Address:
-    """Return an address from `host:port` or `[ipv6]:port`."""
+    """Parse `host:port` or `[ipv6]:port`."""
     expected = "an address such as 127.0.0.1:9650 or [::1]:9650"
     if not isinstance(value, str) or not value.isprintable() or " " in value:
         raise BadValue(expected)
@@ -139,7 +142,7 @@ def parse_address(value: object) -> Address:
 
 
 def parse_addresses(value: object) -> tuple[Address, ...]:
-    """Return addresses from a list, or from one text with commas."""
+    """Parse a list of addresses, or a comma-separated string."""
     given = value.split(",") if isinstance(value, str) else value
     if not isinstance(given, list) or not given:
         raise BadValue("one or more addresses, such as 127.0.0.1:9092")
@@ -147,14 +150,14 @@ def parse_addresses(value: object) -> tuple[Address, ...]:
 
 
 def parse_switch(value: object) -> bool:
-    """Return true or false."""
+    """Parse a boolean."""
     if isinstance(value, bool | str) and (word := str(value).lower()) in ("true", "false"):
         return word == "true"
     raise BadValue("true or false")
 
 
 def parse_members(value: object) -> dict[str, Address]:
-    """Return peer addresses by node id from `["n1=host:port", ...]`, or the same with commas in one text."""
+    """Parse `["n1=host:port", ...]`, or its comma-separated form, into peer addresses by node id."""
     items = value.split(",") if isinstance(value, str) else value
     if not isinstance(items, list):
         raise BadValue('a list such as ["n1=10.0.0.1:9651", "n2=10.0.0.2:9651"]')

@@ -22,7 +22,7 @@ from typing import Final
 from quorumlog.node.config.parse import Address, BadValue, parse_members
 
 SCHEME: Final = "dns:"
-_PODS: Final = 3  # the first members, if only a service is named
+_PODS: Final = 3  # the number of initial members if only a Kubernetes service is named
 _MEMBERS_MAX: Final = 32  # as in raft/membership.py
 _EXPECTED: Final = (
     "names such as dns:n{1..3}.example:9651, or a headless service: dns:quorumlog-headless:9651"
@@ -34,15 +34,27 @@ _RANGE: Final = re.compile(rf"([A-Za-z0-9-]*)\{{(\d{{1,9}})\.\.(\d{{1,9}})\}}(?:
 
 @dataclass(frozen=True, slots=True)
 class PeerNames:
-    """The names of the initial members: `stem`, a number, `domain`."""
+    """The initial members of a cluster, given by DNS names that consist of `stem`, a number and `domain`.
 
-    stem: str | None  # None: that of the node that reads it
+        dns:n{1..3}.example:9651       n1 at n1.example:9651, n2 at n2.example:9651, n3 at n3.example:9651
+        dns:quorumlog-headless:9651    three pods of this node's StatefulSet: quorumlog-0 at
+                                       quorumlog-0.quorumlog-headless:9651, and so on
+
+    A member's node id is the first label of its name. Every node therefore knows all names without DNS, which
+    only supplies a member's current address. If DNS defined the membership, nodes that start while some
+    records are missing could bootstrap two clusters.
+
+    Any other node joins later. It must not count itself as an initial member, or it could bootstrap a cluster
+    with nodes that do not know it.
+    """
+
+    stem: str | None  # None: the stem of this node's own id
     numbers: tuple[str, ...]  # as text: a range from 01 has leading zeros
     domain: str  # may be empty
     port: int
 
     def first_members(self, node_id: str) -> dict[str, Address]:
-        """Return their peer addresses by node id, as `node_id` reads them. Raises BadValue."""
+        """Return the initial members' peer addresses by node id. Raises BadValue."""
         stem = self._stem_of(node_id)
         return {stem + number: self._address(stem + number) for number in self.numbers}
 

@@ -12,14 +12,16 @@ from quorumlog.raft.config import DAY_S, REPLAY_BYTES
 
 @dataclass(frozen=True, slots=True)
 class RetentionLimits:
-    """The minimum that retention keeps, by this node's configuration. None: no limit."""
+    """The log's retention limits in this node's configuration. None means no limit."""
 
     size_bytes: int | None = None  # of the newest log files
     age_s: float | None = None
-    # Of the newest log files, retained for nodes that were offline even if no record in them is readable.
+    # The newest bytes of the log are retained for nodes that were offline, even if all their records are
+    # deleted.
     replay_bytes: int = REPLAY_BYTES
     reclaim_within_s: float = DAY_S  # until the erasure of deleted topics begins
-    clean_undo_s: float = 3_600.0  # how long a compaction can be undone; what it removed is retained
+    # How long a compaction can be undone; the removed records stay on disk until then.
+    clean_undo_s: float = 3_600.0
 
     @property
     def any(self) -> bool:

@@ -27,7 +27,7 @@ ENVIRONMENT_PREFIX = "QUORUMLOG_"
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One key. `default` is text as a user would write it; None: there is none."""
+    """One setting. `default` is text as a user would write it, or None if there is no default."""
 
     key: str  # "section.name", or a plain name at the top of the file
     parse: Callable[[object], object]
@@ -36,12 +36,12 @@ class Setting:
 
     @property
     def variable(self) -> str:
-        """Its environment variable: QUORUMLOG_SECTION__NAME."""
+        """The setting's environment variable: QUORUMLOG_SECTION__NAME."""
         return ENVIRONMENT_PREFIX + self.key.upper().replace(".", "__")
 
     @property
     def flag(self) -> str:
-        """Its command line flag: --section-name."""
+        """The setting's command line flag: --section-name."""
         return "--" + self.key.replace(".", "-").replace("_", "-")
 
 

@@ -1,1 +1,1 @@
-"""The gRPC front: it makes calls of bytes, and bytes of results."""
+"""The gRPC listener, with its authentication and health service."""

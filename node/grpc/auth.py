@@ -1,8 +1,4 @@
-"""AuthInterceptor: an interceptor in front of every method of every service, when TLS is on.
-
-It identifies the caller. A member of the cluster may name another client (`x-caller-bin`) when it forwards a
-request; from anyone else that is an attempt to act as another client, and denied.
-"""
+"""Authentication and authorization of gRPC calls by client certificate, when TLS is on."""
 
 from __future__ import annotations
 
@@ -20,29 +16,33 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Access
 from quorumlog.node.security.grants import Grants
 
-# gRPC makes a task for each call. The guard sets this in it before the method's handler runs.
+# gRPC runs each call in its own task. The interceptor sets this before the handler runs.
 _current: ContextVar[Access | None] = ContextVar("access", default=None)
 
 Continuation = Callable[[grpc.HandlerCallDetails], Awaitable["grpc.RpcMethodHandler[Any, Any] | None"]]
 
 
 def set_access(access: Access) -> None:
-    """Give this task's call its rights."""
+    """Set the permissions of the current call."""
     _current.set(access)
 
 
 def current_access() -> Access | None:
-    """Return the rights of this task's call; None: all, since there is no TLS."""
+    """Return the permissions of the current call, or None if TLS is off and everything is allowed."""
     return _current.get()
 
 
 class AuthInterceptor(grpc.aio.ServerInterceptor):
-    """See the module."""
+    """Identifies the caller of every method, and checks its permission.
+
+    A cluster member that forwards a request names the original client in `x-caller-bin`. From any other
+    caller that header is an impersonation attempt, and the call is denied.
+    """
 
     def __init__(self, cluster: str, grants: Grants, is_member: Callable[[str], bool]) -> None:
         """`is_member`: returns True if a node is a member of the cluster now."""
         from quorumlog.node.security.certified import (
-            CertificateParser,  # here: a node without TLS does without
+            CertificateParser,  # imported late: only TLS needs it
         )
 
         self._certificate_parser = CertificateParser(cluster)
@@ -53,18 +53,18 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):
     async def intercept_service(
         self, continuation: Continuation, handler_call_details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        """See ServerInterceptor. A handler is wrapped once; there is one per method."""
+        """Return the method's handler wrapped in the checks. Each wrapper is cached."""
         method = handler_call_details.method
         wrapped_handler = self._wrapped.get(method)
         if wrapped_handler is None:
             handler = await continuation(handler_call_details)
             if handler is None:
-                return None  # gRPC responds UNIMPLEMENTED; the guard remembers no names that strangers invent
+                return None  # gRPC responds UNIMPLEMENTED; unknown names must not fill the cache
             wrapped_handler = self._wrapped[method] = self._wrap(method, handler)
         return wrapped_handler
 
     def access(self, method: str, context: Any) -> Access:
-        """Check the call by its method; return its rights. Raises Refusal."""
+        """Authorize a call by its method, and return its permissions. Raises Refusal."""
         peer, pem = context.peer(), next(iter(context.auth_context().get("x509_pem_cert", ())), b"")
         principal = self._certificate_parser.principal(pem, peer)
         claimed = next((value for key, value in context.invocation_metadata() or () if key == CALLER), None)
@@ -81,7 +81,7 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):
         return access
 
     async def _enter(self, method: str, context: Any) -> None:
-        """Let the call through, or abort it: then it does not return."""
+        """Authorize the call, or abort it, which raises."""
         begin_request(context.invocation_metadata())
         try:
             set_access(self.access(method, context))

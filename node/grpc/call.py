@@ -1,4 +1,4 @@
-"""GrpcCall: a Call made of a gRPC context and its metadata."""
+"""The state of one gRPC call: its caller, its metadata, and the status with which it fails."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 
 
 class GrpcCall:
-    """See the module; StreamCall and ListenerCall describe the methods."""
+    """Adapts a gRPC context to the StreamCall and ListenerCall protocols."""
 
     __slots__ = (
         "_access",
@@ -49,14 +49,14 @@ class GrpcCall:
         self._budget = budget
         self._slot: ResponseSlot | None = None
         self._owner: str | None = None
-        self._client = ""  # whom another node forwards for
+        self._client = ""  # the original client of a forwarded call
         self._access = current_access()
         self.caller: Caller = self._access or ANYONE
         self.may_forward = True
         self.cluster: str | bytes | None = None  # the one that the caller expects; None: any
         self.cluster_id: str | bytes | None = None
         metadata = context.invocation_metadata() or ()
-        if self._access is None:  # else the guard has begun it
+        if self._access is None:  # with TLS, the interceptor has done this
             begin_request(metadata)
         for key, value in metadata:
             if key == NO_FORWARD:
@@ -89,12 +89,12 @@ class GrpcCall:
         self._slot = await self._budget.reserve(size)
 
     def admit(self, method: Method, request: bytes) -> None:
-        """See ListenerCall. The interceptor in guard.py has checked the permission."""
+        """Admit the call. The interceptor in auth.py has already authorized it."""
         note_message(request)
         self._runner.admit(self.cluster, self.cluster_id)
 
     async def respond(self, response: bytes | None) -> None:
-        """See ListenerCall. The response counts against the budget until gRPC has finished the call."""
+        """Finish the call. The response counts against the budget until gRPC has sent it."""
         if response is not None:
             slot, self._slot = self._slot or self._budget.hold(len(response)), None
             slot.sent_to(self.context.peer)
@@ -119,10 +119,10 @@ class GrpcCall:
         await self.context.send_initial_metadata(ACCEPTED)
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """See StreamCall: gRPC only hands requests to a coroutine."""
+        """Do nothing, because gRPC delivers requests only to a coroutine."""
 
     def try_write(self, message: bytes) -> bool:
-        """See StreamCall: gRPC only takes responses from a coroutine."""
+        """Return False, because gRPC accepts responses only from a coroutine."""
         return False
 
     async def read(self) -> bytes | None:
@@ -138,7 +138,7 @@ class GrpcCall:
         return message
 
     async def write(self, message: bytes) -> None:
-        """See StreamCall: HTTP/2's flow control says when there is room."""
+        """Send a response, and wait for HTTP/2 flow control."""
         if self._access is not None:
             self._access.check_fresh()
         slot, self._slot = self._slot or self._budget.hold(len(message)), None

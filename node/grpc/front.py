@@ -17,7 +17,7 @@ from quorumlog.proto.methods import Method, Streaming
 
 
 class GrpcListener:
-    """See the module, and node.Front."""
+    """Serves the services and the health check on the client port."""
 
     def __init__(
         self,
@@ -34,25 +34,23 @@ class GrpcListener:
         self.add_to(port)
 
     def add_to(self, port: ClientPort) -> None:
-        """Serve the methods on a port."""
+        """Register the handlers on a port."""
         port.server.add_generic_rpc_handlers([self._handlers])
         self.health.add_to(port.server)
 
     async def start(self) -> None:
-        """Say NOT_SERVING to callers of the health service."""
+        """Start the health service, which reports NOT_SERVING until `serve`."""
         await self.health.start()
 
     async def serve(self) -> None:
-        """Let calls in."""
         await self.server.start()
         self._sweeping = asyncio.ensure_future(self.budget.sweep())
         await self.health.serving()
 
     def drain(self) -> None:
-        """Clients learn from the responses that another node leads."""
+        """Do nothing: clients learn of the new leader from the responses."""
 
     async def stop(self, grace_s: float) -> None:
-        """Let calls under way finish within the grace."""
         await self.health.stop()
         await self.server.stop(grace_s)
         if self._sweeping is not None:
@@ -60,7 +58,7 @@ class GrpcListener:
 
 
 class _Handlers(grpc.GenericRpcHandler):
-    """The handlers by path. They take and return bytes.
+    """Maps method paths to handlers, which take and return bytes.
 
     The services parse requests, not gRPC. That way a malformed request gets INVALID_ARGUMENT with a reason
     instead of INTERNAL, and a follower forwards a request without parsing it.

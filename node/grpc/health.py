@@ -1,4 +1,4 @@
-"""grpc.health.v1, kept in step with the node's health. See node/service/health.py."""
+"""The grpc.health.v1 service. node/service/health.py defines the service names."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ _NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
 
 
 class Health:
-    """See the module."""
+    """Updates the gRPC health statuses when the node's health changes."""
 
     def __init__(self, consensus: Consensus) -> None:
         self._consensus = consensus
         self._servicer = health_aio.HealthServicer()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._said: dict[str, bool] = {}  # by ability
+        self._said: dict[str, bool] = {}  # the last reported status, by service name
 
     def add_to(self, server: Server) -> None:
         """Register the service; nothing is SERVING yet."""
         health_pb2_grpc.add_HealthServicer_to_server(self._servicer, server)
 
     async def start(self) -> None:
-        """Say NOT_SERVING for reads, and follow the abilities from now on."""
+        """Report NOT_SERVING for reads, and start tracking the other statuses."""
         await self._set_reads(_NOT_SERVING)
         consensus = self._consensus
         consensus.on_role.append(lambda role, term, leader_id: self._look(LEADER))
@@ -43,11 +43,11 @@ class Health:
             self._look(ability)
 
     async def serving(self) -> None:
-        """Say SERVING for reads from now on."""
+        """Report SERVING for reads."""
         await self._set_reads(_SERVING)
 
     async def stop(self) -> None:
-        """Say NOT_SERVING for good."""
+        """Report NOT_SERVING permanently."""
         await self._servicer.enter_graceful_shutdown()
 
     async def _set_reads(self, status: health_pb2.HealthCheckResponse.ServingStatus) -> None:

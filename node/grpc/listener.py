@@ -1,4 +1,4 @@
-"""The client port, and the limits on one connection and on all together."""
+"""The gRPC listener: its ports, its connection limits and its handlers."""
 
 from __future__ import annotations
 
@@ -25,18 +25,19 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-# A call's metadata: ours is a few words, a tracing system's some more. Beyond the second it ends the stream.
+# Soft and hard limits on a call's metadata. The hard limit always fails the call.
 _METADATA_BYTES = 16 * 1024
 _METADATA_BYTES_MAX = 32 * 1024
-# Streams of one connection; a client with more calls under way waits, or opens another connection.
+# Concurrent calls per connection. A client with more has to wait, or open another connection.
 _STREAMS_PER_CONNECTION = 1024
-# Bytes of a stream's messages that gRPC takes before its reader has room; response_budget.py counts the rest.
+# The write buffer of each stream. response_budget.py accounts for anything beyond it.
 _BUFFERED_BYTES = 16 * 1024
-# For the handshakes of TLS and HTTP/2: a client that takes longer holds a connection for nothing.
+# Timeout of the TLS and HTTP/2 handshakes, so that a stalled client cannot hold a connection.
 _HANDSHAKE_MS = 5_000
-# New calls then go over a new connection, which shows its certificate again; those under way go on.
+# After this age, new calls use a new connection, whose certificate is checked again. Calls in flight
+# continue.
 _CONNECTION_AGE_MS = 3_600_000
-# Keeps the window of a stream at 64 KiB until it is read; gRPC would widen it to megabytes.
+# Keeps an unread stream's flow control window at 64 KiB. gRPC would otherwise grow it to megabytes.
 _UNAUTHENTICATED_OPTIONS = (("grpc.http2.bdp_probe", 0),)
 
 
@@ -44,28 +45,28 @@ class Server(Protocol):
     """The methods of grpc.aio.Server that a node uses; an embedded node has a stand-in."""
 
     def add_generic_rpc_handlers(self, generic_rpc_handlers: Sequence[grpc.GenericRpcHandler]) -> None:
-        """Serve these methods too."""
+        """Register more handlers."""
 
     async def start(self) -> None:
-        """Let calls in."""
+        """Start accepting calls."""
 
     async def stop(self, grace: float | None) -> None:
-        """Let no more in; end those under way after so many seconds."""
+        """Stop accepting calls, and cancel those in flight after `grace` seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClientPort:
-    """The port for clients; it serves nothing before `server` is started."""
+    """A bound gRPC port, which serves once `server` is started."""
 
     server: Server
     address: Address  # advertised
-    disconnect: Callable[[str], None]  # ends the connection of a peer, as its calls name it; from any thread
+    disconnect: Callable[[str], None]  # closes a peer's connection; thread-safe
 
 
 def open_port(
     config: Config, interceptor: AuthInterceptor | None, certificates: Certificates | None
 ) -> ClientPort:
-    """Return gRPC's server, bound and not started. Raises OSError."""
+    """Bind the client port without starting its server. Raises OSError."""
     server = grpc.aio.server(
         interceptors=[interceptor] if interceptor is not None else [],
         options=_options(config.limits.connections),
@@ -91,7 +92,10 @@ def open_port(
 def open_login_port(
     config: Config, interceptor: grpc.aio.ServerInterceptor, certificates: Certificates
 ) -> ClientPort:
-    """Return a second server, for users: strangers who fill it take no room from nodes. Raises OSError."""
+    """Bind the login port. Raises OSError.
+
+    It has its own server, so that unauthenticated clients cannot exhaust the connections that nodes need.
+    """
     assert config.login is not None, "the port is optional"
     server = grpc.aio.server(
         interceptors=[interceptor],
@@ -118,24 +122,24 @@ def _options(connections: int) -> tuple[tuple[str, int], ...]:
         ("grpc.max_allowed_incoming_connections", connections),
         ("grpc.server_handshake_timeout_ms", _HANDSHAKE_MS),
         ("grpc.max_connection_age_ms", _CONNECTION_AGE_MS),
-        # Two nodes given the same port are a mistake, which the kernel should report, not balance.
+        # Two nodes on one port are a mistake: the kernel should report it, not balance connections.
         ("grpc.so_reuseport", 0),
         # Nodes ping each other every second (channels.py); a client may, too. One that pings more often
         # than this is disconnected after two warnings.
         ("grpc.http2.min_ping_interval_without_data_ms", 500),
         ("grpc.http2.min_recv_ping_interval_without_data_ms", 500),
         ("grpc.keepalive_permit_without_calls", 1),
-        # A client that vanished without a word is noticed, and its calls end.
+        # Keepalive pings detect a client that has disappeared, and end its calls.
         ("grpc.keepalive_time_ms", 30_000),
         ("grpc.keepalive_timeout_ms", 10_000),
-        ("grpc.http2.ping_timeout_ms", 10_000),  # newer versions of gRPC go by this one
-        # A connection without calls is not kept for ever: ten thousand of them would be.
+        ("grpc.http2.ping_timeout_ms", 10_000),  # newer gRPC versions use this one
+        # Close idle connections, which would otherwise accumulate.
         ("grpc.max_connection_idle_ms", 600_000),
     )
 
 
 def close_connection(peer: str, port: int) -> None:
-    """Shut down the socket on which this process, at `port`, talks with a gRPC peer.
+    """Shut down the connection between the local `port` and a gRPC peer.
 
     gRPC has no API for this, so the function searches the descriptors of the process. It works on a duplicate
     of each, because another thread may close a descriptor and reuse its number.
@@ -159,13 +163,13 @@ def close_connection(peer: str, port: int) -> None:
 
 
 def _disconnect(descriptor: int, wanted: tuple[str, int], port: int) -> bool:
-    """Shut the descriptor down if it is the connection; it stays open."""
+    """Shut down the socket if it is the wanted connection. The descriptor is not closed."""
     connection = socket.socket(fileno=descriptor)
     try:
         if connection.family not in (socket.AF_INET, socket.AF_INET6):
             return False
         host, peer_port = connection.getpeername()[:2]
-        # An IPv4 peer of a socket for both families has an address that begins so.
+        # On a dual-stack socket, an IPv4 peer's address has this prefix.
         if (host.removeprefix("::ffff:"), peer_port) != wanted or connection.getsockname()[1] != port:
             return False
         connection.shutdown(socket.SHUT_RDWR)

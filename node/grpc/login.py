@@ -44,7 +44,7 @@ class LoginInterceptor(grpc.aio.ServerInterceptor):
         return None if handler is None else self._wrap(handler_call_details.method, handler)
 
     async def _admit(self, method: str, context: Any) -> Access:
-        """Return the call's rights. Raises Refusal."""
+        """Authenticate the call and return its permissions. Raises Refusal."""
         metadata, peer = dict(context.invocation_metadata() or ()), context.peer()
         authorization = metadata.pop(AUTHORIZATION, "")
         begin_request(metadata.items())
@@ -65,7 +65,7 @@ class LoginInterceptor(grpc.aio.ServerInterceptor):
             try:
                 access = await self._admit(method, context)
                 request = requests if handler.request_streaming else await _only_request(context)
-                access.admit()  # again: the caller may have held its request back until it lost its rights
+                access.admit()  # again: the caller may have lost its permissions before it sent the request
                 set_access(access)
             except Refusal as refusal:
                 return await context.abort(*status_for(refusal.refused))
@@ -94,21 +94,21 @@ async def _only_request(context: Any) -> Any:
 
 
 class LoginListener:
-    """See node.Front. GrpcListener adds the methods to `port`."""
+    """Starts and stops the login port. GrpcListener registers the handlers on it."""
 
     def __init__(self, config: Config, grants: Grants, certificates: Certificates) -> None:
-        """Binds the port. Raises OSError."""
+        """Bind the port. Raises OSError."""
         self.logins = Logins(grants)
         self.port = open_login_port(config, LoginInterceptor(self.logins, grants), certificates)
 
     async def start(self) -> None:
-        """See Front: the port is bound already."""
+        """Do nothing: the port is already bound."""
 
     async def serve(self) -> None:
         await self.port.server.start()
 
     def drain(self) -> None:
-        """See Front: clients learn from the responses that another node leads."""
+        """Do nothing: clients learn of the new leader from the responses."""
 
     async def stop(self, grace_s: float) -> None:
         await self.port.server.stop(grace_s)

@@ -16,7 +16,7 @@ _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
 
 
 def status_for(refused: Refused) -> tuple[grpc.StatusCode, str, Metadata]:
-    """Return code, message and trailing metadata of a call that fails."""
+    """Return a failed call's status code, message and trailing metadata, which holds google.rpc.ErrorInfo."""
     reason = refused.reason
     message = refused.message[:MESSAGE_LENGTH_MAX]
     details = error_details.pack(reason.status, message, reason.value, dict(refused.metadata))

@@ -1,1 +1,1 @@
-"""The HTTP front: probes, metrics, the status page. Read-only."""
+"""The read-only HTTP listener: probes, metrics and the status page."""

@@ -1,4 +1,4 @@
-"""HttpApp: a node's HTTP interface: probes, metrics, the status as JSON, and a page. Read-only.
+"""A node's read-only HTTP interface: probes, metrics, the status as JSON, and the status page.
 
     /livez /healthz /readyz    checks by name; ?verbose, ?exclude=NAME, /readyz/NAME
     /metrics                   Prometheus
@@ -10,8 +10,8 @@
     /history /events           JSON: the last hour
     / /page/FILE               the page, which shows all of these
 
-security/access.py has a row for every path; a path without one is not served.
-Every response forbids a browser to guess its type, to keep it, or to show it inside another site.
+A path is served only if security/access.py lists its permission. Every response disables content sniffing,
+caching and framing.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _STATUS_CODES: Final = {
     Reason.NOT_CONFIRMED: 503,
     Reason.SHUTTING_DOWN: 503,
 }
-# Only the page's own files count. With trusted types the browser refuses to make markup of any string.
+# Allows only the page's own files. Trusted Types make the browser refuse to parse any string as markup.
 _POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
@@ -71,12 +71,12 @@ _TYPES: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript"
 
 
 class HttpApp:
-    """Identifies the viewer, calls the handler, and turns refusals into HTTP's statuses."""
+    """Identifies the caller, runs the handler, and maps refusals to HTTP status codes."""
 
     def __init__(
         self, endpoint: Endpoint, runner: CallRunner, viewers: Viewers, handlers: Mapping[str, Handler]
     ) -> None:
-        """`handlers`: by path."""
+        """`handlers` maps each path to its handler."""
         self._endpoint = endpoint
         self._runner = runner
         self._viewers = viewers
@@ -93,7 +93,7 @@ class HttpApp:
 
     async def _answer(self, request: Request, method: str, handler: Handler) -> Response:
         if request.headers.get("content-length", "0") != "0" or "transfer-encoding" in request.headers:
-            # It will not be read; closing keeps it from being sent for ever.
+            # The body is never read, so close the connection to stop the client from sending it.
             return PlainTextResponse("request bodies are not accepted\n", 413, {"Connection": "close"})
         if not self._is_our_name(request.headers.get("host", "")):
             return PlainTextResponse("the Host header does not match this node\n", 421)
@@ -108,10 +108,7 @@ class HttpApp:
             return JSONResponse(told, _STATUS_CODES.get(refused.reason, 500))
 
     def _is_our_name(self, host_and_port: str) -> bool:
-        """Whether a browser was meant to come here, if only loopback keeps others out.
-
-        A page of another site can send its own visitors to 127.0.0.1, under a name of its own.
-        """
+        """Check the Host header if the port is on loopback, to prevent DNS rebinding attacks."""
         if not self._endpoint.listen.is_loopback:
             return True
         host = re.sub(r":\d*$", "", host_and_port).strip("[]").lower()

@@ -6,12 +6,12 @@ from typing import Final
 
 from quorumlog.node.service.call import Caller
 
-_WAIT_S: Final = 2.0  # for a majority to confirm that a topic is unknown
+_WAIT_S: Final = 2.0  # for a majority to confirm that a topic does not exist
 _SHARE_BYTES: Final = 256 * 1024
 
 
 class HttpCall:
-    """See the module; Call describes the methods."""
+    """Implements Call for an HTTP request."""
 
     may_forward: Final = False
     owner: Final = "http"
@@ -20,11 +20,11 @@ class HttpCall:
         self.caller = caller
 
     def time_left_s(self, default_s: float) -> float:
-        """See Call: the viewer of a page does not wait for long."""
+        """Return a short timeout, to keep the status page responsive."""
         return min(default_s, _WAIT_S)
 
     def share(self) -> int:
         return _SHARE_BYTES
 
     async def reserve(self, size: int) -> None:
-        """See Call: connection.py bounds the data that HTTP's readers leave."""
+        """Do nothing: HttpConnection bounds the unsent data."""

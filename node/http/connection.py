@@ -22,11 +22,18 @@ MAX_HEAD_BYTES: Final = 16 * 1024
 REQUEST_S: Final = 10.0
 WRITE_S: Final = 30.0
 
-CERTIFICATE: Final = "certificate"  # in a request's state: DER of the client's certificate, or None
+CERTIFICATE: Final = "certificate"  # key in a request's state: the client certificate as DER, or None
 
 
 class HttpConnection(H11Protocol):
-    """See the module."""
+    """uvicorn's h11 protocol, with the limits that it lacks.
+
+    - Each request's headers must arrive within REQUEST_S, which disconnects slowloris clients.
+    - A client that reads nothing for WRITE_S is disconnected.
+    - Connections beyond MAX_CONNECTIONS are closed immediately.
+
+    The TLS handshake happens earlier: raft/network/acceptor.py limits the handshakes in progress.
+    """
 
     def __init__(self, config: Config, server_state: ServerState, write_s: float = WRITE_S) -> None:
         super().__init__(config, server_state, {}, asyncio.get_running_loop())
@@ -49,7 +56,7 @@ class HttpConnection(H11Protocol):
             _cancel(self._head_timer)
 
     def on_response_complete(self) -> None:
-        """See H11Protocol: the answer is written; the next request may be on its way."""
+        """Restart the header timeout for the next request."""
         super().on_response_complete()
         if not self._is_answering:
             self._await_head()

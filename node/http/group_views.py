@@ -1,7 +1,4 @@
-"""GroupViews: consumer groups and queues with their lag.
-
-A viewer who may see a group sees its whole lag, but only the names of topics that it may know of.
-"""
+"""HTTP endpoints for consumer groups and queues."""
 
 from __future__ import annotations
 
@@ -27,7 +24,7 @@ from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.reason import Reason
 
-# Of one group; those with the highest lag are shown.
+# Limits per group. The topics and partitions with the highest lag are shown.
 TOPICS_MAX: Final = 20
 PARTITIONS_MAX: Final = 100
 _KINDS: Final = {entry_pb2.GROUP_QUEUE: "queue", entry_pb2.GROUP_CLASSIC: "kafka"}
@@ -36,7 +33,10 @@ Json = dict[str, Any]
 
 
 class GroupViews:
-    """See the module."""
+    """Serves groups and queues with their lag.
+
+    A viewer with access to a group sees its total lag, but only the names of topics that it may access.
+    """
 
     def __init__(self, raft_group: RaftGroup, services: Services, history: History) -> None:
         self._machine = raft_group.machine
@@ -47,7 +47,10 @@ class GroupViews:
 
     @property
     def handlers(self) -> Mapping[str, Handler]:
-        """The handlers by path. A group's name may be `..` or hold a slash, so it is a parameter."""
+        """The handlers by path.
+
+        A group's name is a query parameter, because it may be `..` or contain `/`.
+        """
         return {"/groups": self._groups, "/group": self._group}
 
     async def _groups(self, request: Request, viewer: Caller) -> Response:
@@ -106,7 +109,10 @@ class GroupViews:
         return JSONResponse(summary | details)
 
     async def _describe(self, name: str, topic: str, viewer: Caller) -> service_pb2.DescribeGroupResponse:
-        """Describe a group with the partitions of one topic, or of none: all at once would hold the loop."""
+        """Describe a group with the partitions of at most one topic.
+
+        All topics would block the event loop.
+        """
         request = service_pb2.DescribeGroupRequest(group=name, topics=[topic])
         raw = await self._service.describe(request.SerializeToString(), HttpCall(viewer))
         return service_pb2.DescribeGroupResponse.FromString(raw)

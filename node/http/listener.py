@@ -1,4 +1,4 @@
-"""HttpListener: probes, metrics, status and page. Imported only if `http.listen` is set: it costs memory."""
+"""The HTTP listener. To save memory, it is imported only if `http.listen` is set."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from quorumlog.node.security.tls import Certificates
 from quorumlog.node.service.runner import CallMetrics
 from quorumlog.node.service.services import Services
 
-logger = logging.getLogger("quorumlog.node.http.front")  # operators filter by this name
+logger = logging.getLogger("quorumlog.node.http.front")  # stable in log output
 
-# Every response here takes a fraction of a second; live tails end at once.
+# Every response takes a fraction of a second, and live tails end immediately.
 _GRACE_S = 1.0
 
 
 class HttpListener:
-    """See the module, and node.Front."""
+    """Serves the probes, the metrics and the status page."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class HttpListener:
         grants: Grants,
         certificates: Certificates | None,
     ) -> None:
-        assert config.http is not None, "build makes this front only if it is set"
+        assert config.http is not None, "this listener exists only if it is configured"
         self._endpoint = config.http
         self._statuses = statuses
         self._tls = certificates is not None
@@ -68,21 +68,21 @@ class HttpListener:
         self._server = HttpServer(self._endpoint.listen, app.asgi, tls)
 
     async def start(self) -> None:
-        """Respond; the node is alive, and not ready. Raises OSError."""
+        """Start responding: the node is live, but not ready. Raises OSError."""
         listening = await self._server.start()
         advertised = self._endpoint.advertised
         address = advertised.with_port(listening.port) if advertised.port == 0 else advertised
         self._statuses.http_address = str(address)
 
     async def serve(self) -> None:
-        """The node is ready."""
+        """Report that the node is ready."""
         self._checks.unready = ""
         self._history.start()
         scheme = "https" if self._tls else "http"
         logger.info("the status page is at %s://%s/", scheme, self._statuses.http_address)
 
     def drain(self) -> None:
-        """Say that the node is not ready; end the live tails."""
+        """Report that the node is not ready, and end the live tails."""
         self._checks.unready = "the node is stopping"
         self._live_tails.stop()
         self._history.stop()

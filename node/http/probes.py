@@ -1,4 +1,4 @@
-"""Probes: health checks, metrics, version and status, for machines."""
+"""HTTP endpoints for monitoring systems."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from quorumlog.node.observe.metrics import CONTENT_TYPE, Metrics
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.service.call import Caller
 
-_STATUS_S: Final = 1.0  # for the other nodes' responses; and one response serves all callers for this long
+_STATUS_S: Final = 1.0  # the timeout for other nodes, and how long the status is cached
 
 
 class Probes:
-    """See the module."""
+    """Serves the health checks, the metrics, the version and the status."""
 
     def __init__(self, checks: Checks, metrics: Metrics, statuses: StatusCollector) -> None:
         self._checks = checks
@@ -58,7 +58,7 @@ class Probes:
         return PlainTextResponse(f"{why or 'ok'}\n", 503 if why else 200)
 
     async def _show_metrics(self, request: Request, viewer: Caller) -> Response:
-        async with self._scraping:  # two scrapers at once cost no more than one
+        async with self._scraping:  # one scrape at a time
             text = await self._metrics.text(viewer)
         return Response(text, headers={"Content-Type": CONTENT_TYPE})
 
@@ -71,7 +71,7 @@ class Probes:
         return JSONResponse(await self._shared_status())
 
     async def _shared_status(self) -> dict[str, Any]:
-        """Return the status of a moment ago: many pages ask the nodes no more often than one does."""
+        """Return the cached cluster status, so that more viewers cause no more requests to other nodes."""
         now = asyncio.get_running_loop().time()
         if self._status is None or now >= self._status_until:
             self._status = asyncio.ensure_future(self._gather())
@@ -93,7 +93,7 @@ def _excluded(request: Request) -> list[str]:
 
 
 def _plain(message: Message) -> dict[str, Any]:
-    """Return a message as JSON: every field, numbers as numbers, bytes as hexadecimal digits."""
+    """Convert a message to JSON, with every field, numbers as numbers, and bytes in hexadecimal."""
     return {field.name: _value(field, getattr(message, field.name)) for field in message.DESCRIPTOR.fields}
 
 

@@ -1,7 +1,7 @@
-"""The HTTP port: uvicorn's protocol on the node's own loop, and nothing else of uvicorn.
+"""The HTTP server: uvicorn's protocol class on the node's event loop, with limits on connections.
 
-Its Server would take the process's signals, wake up ten times a second and end by polling; a protocol needs
-none of that. Connections are accepted as those of peers are, with the bounds on handshakes that are there.
+uvicorn's Server is not used: it would take over the process's signals, wake up ten times a second, and poll
+during shutdown. Connections are accepted by the same Acceptor as those of peers, which limits TLS handshakes.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 
 class HttpServer:
-    """Serves one application; started once and stopped once."""
+    """Serves one ASGI application. It can be started and stopped once."""
 
     def __init__(self, listen: Address, app: ASGIApp, tls: Callable[[], ssl.SSLContext] | None) -> None:
-        """`tls` is asked for each connection; None: plain text."""
+        """`tls` returns the SSL context for each new connection; None means plaintext."""
         self._listen = listen
         config = Config(
             app,
@@ -35,7 +35,7 @@ class HttpServer:
             ws="none",
             access_log=False,
             log_config=None,
-            log_level="error",  # the requests of strangers are not our news
+            log_level="error",  # clients must not be able to flood the log
             proxy_headers=False,
             server_header=False,
             date_header=False,
@@ -47,7 +47,7 @@ class HttpServer:
         self._acceptor = Acceptor(lambda: HttpConnection(config, self._state), tls)
 
     async def start(self) -> Address:
-        """Listen; return the address, with the port that was chosen. Raises OSError."""
+        """Listen, and return the address with the bound port. Raises OSError."""
         try:
             address = await self._acceptor.start(self._listen.host, self._listen.port)
         except OSError as error:
@@ -55,7 +55,7 @@ class HttpServer:
         return self._listen.with_port(int(address.rpartition(":")[2]))
 
     async def stop(self, grace_s: float) -> None:
-        """Accept no more connections, let answers under way finish within the grace, close everything."""
+        """Stop accepting connections, wait up to `grace_s` for responses in flight, then close everything."""
         await self._acceptor.stop()
         for connection in list(self._state.connections):
             connection.shutdown()

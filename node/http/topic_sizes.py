@@ -19,16 +19,20 @@ from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.storage.errors import StorageError
 
 _WAIT_S: Final = 0.2
-_REST: Final = 20  # a round that took long is followed by a pause so many times longer
+_REST: Final = 20  # a round is followed by a pause this many times as long
 
 
 class _Size(NamedTuple):
-    stamp: tuple[int, int]  # differs when records came or went
+    stamp: tuple[int, int]  # changes when records are appended or deleted
     size: int
 
 
 class TopicSizes:
-    """Runs at most two rounds: one for the rows on show, and one for a whole list that is sorted by size."""
+    """Measures the stored bytes of topics, only while viewers ask for them.
+
+    There may be thousands of partitions, so it measures in the background, and a response has the sizes known
+    so far. At most two rounds run: one for the visible rows, and one for a whole list that is sorted by size.
+    """
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._machine = raft_group.machine
@@ -40,19 +44,19 @@ class TopicSizes:
         self._rests_until: dict[bool, float] = {}
 
     def of(self, topic: Topic) -> int | None:
-        """Return the size as last measured; None if it was not."""
+        """Return the last measured size, or None if there is none yet."""
         found = self._sizes.get(topic.topic_id)
         return None if found is None else found.size
 
     async def refresh(self, topics: Sequence[Topic], *, is_whole_list: bool = False) -> None:
-        """Begin a round unless one is under way, and wait for it a moment."""
+        """Start a round of measurements unless one is running, and wait briefly for it."""
         task = self._rounds.get(is_whole_list)
         if task is None or task.done():
             task = self._rounds[is_whole_list] = asyncio.ensure_future(self._round(topics, is_whole_list))
             await asyncio.wait([task], timeout=_WAIT_S)
 
     def stop(self) -> None:
-        """End the rounds."""
+        """Cancel the running rounds."""
         for task in self._rounds.values():
             task.cancel()
 
@@ -79,7 +83,7 @@ class TopicSizes:
                 place = TopicPartition(topic, number)
                 self._reader.check_topic(place)
                 size += await self._lookups.size(place)
-        except (Refusal, StorageError):  # deleted meanwhile, or a file waits for its repair
+        except (Refusal, StorageError):  # deleted meanwhile, or a file is awaiting repair
             self._sizes.pop(topic.topic_id, None)
         else:
             self._sizes[topic.topic_id] = _Size(stamp, size)

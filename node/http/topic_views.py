@@ -1,4 +1,4 @@
-"""TopicViews: names, sizes, rates and settings of topics. The node filters, sorts and cuts the list."""
+"""HTTP endpoints for topics."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from quorumlog.node.service.topics import TopicService
 
 
 class TopicViews:
-    """See the module."""
+    """Serves the names, sizes, rates and settings of topics, with filtering, sorting and pagination."""
 
     def __init__(
         self, raft_group: RaftGroup, service: TopicService, sizes: TopicSizes, history: History
@@ -53,7 +53,7 @@ class TopicViews:
     async def _topics(self, request: Request, viewer: Caller) -> Response:
         wanted = request.query_params.get("filter", "").lower()
         order = query.choice(request, "sort", ("name", *self._measures))
-        # The service would check the grants of all topics in one go.
+        # Check permissions here in slices: the service would check all topics without yielding.
         found = [
             topic
             async for topic in paced(await self._service.visible(HttpCall(ANYONE)))

@@ -1,8 +1,8 @@
-"""Viewers: who asks over HTTP, and which topics the node may show.
+"""Authentication and authorization of HTTP requests.
 
-Without TLS everyone sees everything, as over gRPC. With it, HTTP does not demand a certificate, since probes
-have none: a viewer without one sees no topics. The node judges a viewer with one as it judges gRPC calls:
-by the path's row in the table of permissions.
+Without TLS everyone sees everything, as over gRPC. With TLS a client certificate is optional, because probes
+have none, but a viewer without one sees no topics. A viewer with one is authorized like a gRPC caller, by the
+path's row in the permission table.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from quorumlog.proto.reason import Reason
 
 
 class Unauthenticated:
-    """The caller without a certificate: sees no topic."""
+    """The Caller for a request without a certificate. It has access to no topic or group."""
 
     identity: Final = None
 
@@ -45,10 +45,10 @@ class Unauthenticated:
         return ()
 
     def grants_in_file(self) -> None:
-        """See Caller."""
+        """Return None, because an unauthenticated caller has no grants."""
 
     def check_fresh(self) -> None:
-        """See Caller."""
+        """Do nothing, because there are no credentials."""
 
     def admit(self) -> None:
         self.require("")
@@ -69,9 +69,9 @@ class Viewers:
         self._certificate_parser = CertificateParser(cluster)
 
     def of(self, method: str, certificate: bytes | None, peer: str) -> Caller:
-        """Return the viewer with this certificate (DER), or without one, as `method` judges it.
+        """Return the caller with this certificate (DER, or None), with its permissions for `method`.
 
-        Raises Refusal if the viewer may not call the method, or the certificate has expired or names no one.
+        Raises Refusal if it may not call the method, or if the certificate has expired or has no identity.
         """
         is_public = PERMISSIONS[method].scope is Scope.PUBLIC
         if not self._tls:
@@ -86,8 +86,8 @@ class Viewers:
             access.admit()
             return access
         if principal.identity.is_node:
-            return UNAUTHENTICATED_CALLER  # nodes have nothing to look for here
+            return UNAUTHENTICATED_CALLER  # nodes need no access to topics over HTTP
         access.check_fresh()
         if not self._grants.are_known and not self._grants.in_file(principal.identity):
-            return UNAUTHENTICATED_CALLER  # the rest of the metrics is needed most while there is no leader
+            return UNAUTHENTICATED_CALLER  # the other metrics matter most while there is no leader
         return access

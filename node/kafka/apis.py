@@ -1,7 +1,7 @@
 """The table of API keys. ApiVersions, the permission checks and docs/kafka.md are derived from it.
 
 Keep the lowest versions: librdkafka before 2.11.1 turns a feature on only if one exact old version is in the
-range. Keep the highest: some new clients have nothing older.
+range. Keep the highest too: some new clients support nothing older.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ class Api(NamedTuple):
     name: str
     lowest: int
     highest: int
-    method: Method | None  # whose permission it needs; None: it is open before the sign-in
+    method: Method | None  # the permission that it needs; None: allowed before authentication
     handler: Handler | None  # None: Produce, which the connection pipelines
-    lists: bool = False  # a small request may have a large response, which a thread encodes
+    lists: bool = False  # the response may be large, so a thread encodes it
 
 
 async def api_versions(call: KafkaCall, request: Fields) -> Fields:
-    """List the table."""
+    """Handle ApiVersions."""
     return {"api_keys": [versions_of(api) for api in APIS.values()]}
 
 

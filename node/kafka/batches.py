@@ -1,4 +1,4 @@
-"""Kafka batches on their way in and out: checks before the log, and the framing of stored batches."""
+"""Validates produced Kafka batches, and encodes stored batches for Fetch responses."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ from quorumlog.proto.kafka import compression, records
 from quorumlog.proto.protocol import MIB
 from quorumlog.storage.offset_index import BatchRow
 
-_RECORDS_PER_BYTE_MAX: Final = 32  # each offset takes four bytes in a view, however well it compresses
-_TRANSLATED_BYTES: Final = MIB  # of one partition in a response
-_QUICK_BYTES: Final = 4 * 1024  # of columnar batches that the event loop translates itself
+# Each record takes four bytes in an offset index, however well it compresses.
+_RECORDS_PER_BYTE_MAX: Final = 32
+_TRANSLATED_BYTES: Final = MIB  # per partition in a response
+_QUICK_BYTES: Final = 4 * 1024  # columnar batches up to this size are translated on the event loop
 _STEP_RECORDS: Final = 1_024
 _EMPTY_BYTES: Final = records.PREFIX.size + records.HEAD.size
 
@@ -72,17 +73,18 @@ def is_compressed(body: bytes) -> bool:
 
 
 def is_quick(batches: Batches) -> bool:
-    """Say whether the event loop may frame these batches itself."""
+    """Return whether these batches are cheap enough to encode on the event loop."""
     slow = [row for row, _ in batches if row.encoding != ENCODING_KAFKA or row.count < row.span]
     is_plain = all(row.encoding != ENCODING_KAFKA and row.codec == batch_pb2.CODEC_NONE for row in slow)
     return is_plain and sum(row.body_size for row in slow) <= _QUICK_BYTES
 
 
 def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_bytes: int) -> list[bytes]:
-    """Return the records of a partition in a Fetch response: at least one, whatever `max_bytes` is.
+    """Encode a partition's records for a Fetch response: at least one record, regardless of `max_bytes`.
 
-    `batches` cover the offsets from `offset` to `next_offset`; `is_end`: the partition ends there.
-    Kafka's response has no field for a gap. If no record follows one, a control batch takes its last offset.
+    `batches` cover the offsets from `offset` to `next_offset`. `is_end` means that the partition ends there.
+    Kafka's response cannot express a gap, so a gap with no record after it is closed by a control batch.
+
     Raises BatchError if the first batch is columnar and cannot be decoded.
     """
     pieces: list[bytes] = []
@@ -120,7 +122,7 @@ def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_by
 
 
 def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]:
-    """Drop the empty offsets at a thinned batch's end: librdkafka's position() would not pass them."""
+    """Drop the empty offsets at the end of a filtered batch: librdkafka's position() would not pass them."""
     last = decode_checked_batch(row.header(), body).offset_deltas[-1]
     body = (
         records.HEAD.pack(*records.head_of(body)._replace(last_offset_delta=last)) + body[records.HEAD.size :]
@@ -129,9 +131,10 @@ def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]
 
 
 def _translated(row: BatchRow, body: bytes, offset: int, bytes_left: int) -> tuple[int, int, bytes, bool]:
-    """Translate a columnar batch from an offset on, within `bytes_left` but at least one record.
+    """Translate a columnar batch from `offset` on: up to `bytes_left`, but at least one record.
 
-    Returns the offsets that the result covers, its body (empty: no record is left), and whether that is all.
+    Return the result's offset range, its body (empty if no record remains), and whether the batch is
+    complete.
     """
     parsed = ParsedBatch(row.header(), body)
     deltas = parsed.offset_deltas

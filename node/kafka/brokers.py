@@ -1,4 +1,4 @@
-"""Brokers: the members and the leader, as Kafka clients see them."""
+"""The cluster's members and leader, as Kafka clients see them."""
 
 from __future__ import annotations
 
@@ -20,10 +20,12 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.status import Role
 
-_TOPIC_ID: Final = struct.Struct(">qQ")  # not the birth id: a new cluster has topics before it has that
-# After a failover the old leader is still listed: librdkafka loses a second if it goes in the same response.
+# Without the birth id, which a new cluster may get after its first topics.
+_TOPIC_ID: Final = struct.Struct(">qQ")
+# How long the old leader stays listed after a failover. librdkafka stalls for a second if the broker
+# disappears in the response that names the new leader.
 _LISTED_S: Final = 10.0
-_POLL_S: Final = 0.5  # at least, between two polls of the followers' fitness
+_POLL_S: Final = 0.5  # the minimum interval between two polls of the followers' readiness
 
 
 class Broker(NamedTuple):
@@ -46,7 +48,10 @@ class ClusterView(NamedTuple):
 
 
 class Brokers:
-    """Nodes may have several listeners; a client is told those of the position that it has connected to."""
+    """Builds broker metadata.
+
+    If nodes have several listeners, a client gets those with its listener's index.
+    """
 
     def __init__(
         self, raft_group: RaftGroup, config: KafkaConfig, unready_peers: Callable[[], Awaitable[set[str]]]
@@ -56,7 +61,8 @@ class Brokers:
         self._consensus = raft_group.consensus
         self._rack = config.rack
         self._last_leader = self._consensus.node_id
-        self._leaderless_s = asyncio.get_running_loop().time()  # since when; inf: a leader is known
+        # When the leader was lost; inf while one is known.
+        self._leaderless_s = asyncio.get_running_loop().time()
         self._elected_s = -math.inf
         self._unready_peers = unready_peers
         self._unready: set[str] = set()  # as of the last poll
@@ -71,7 +77,7 @@ class Brokers:
 
     @property
     def number(self) -> int:
-        """This node's broker id; 0 if it is no member."""
+        """This node's broker id, or 0 if it is not a member."""
         member = self._consensus.members.get(self._consensus.node_id)
         return member.number if member is not None else 0
 
@@ -81,9 +87,9 @@ class Brokers:
         return base64.urlsafe_b64encode(self._raft_group.machine.birth_id).decode().rstrip("=")
 
     async def confirm(self) -> bool:
-        """Wait until this node has everything that was acknowledged; False: no leader confirms that.
+        """Wait until this node has applied all acknowledged writes. Return False if no leader confirms that.
 
-        During an election this waits for its outcome, so a client learns the new leader at its first try.
+        During an election this waits for the outcome, so a client learns the new leader on its first attempt.
         """
         if self.is_isolated:
             return False
@@ -95,11 +101,11 @@ class Brokers:
         return True
 
     def view(self, listener: int) -> ClusterView:
-        """Return the cluster for a client of the listener at this position."""
+        """Return the cluster as a client of the listener with this index sees it."""
         consensus = self._consensus
         members, peers = consensus.members, consensus.peers
         found = {consensus.node_id: _broker(self.number, self.addresses, listener, self._rack)}
-        # One that is down is left out, unless this node itself may be the one that is cut off.
+        # Omit disconnected peers, unless this node may be the one that is isolated.
         lists_all = (
             consensus.leader_id is None or asyncio.get_running_loop().time() < self._elected_s + _LISTED_S
         )
@@ -109,9 +115,10 @@ class Brokers:
                 found[name] = _broker(members[name].number, addresses, listener, peer.kafka_rack)
         brokers = {name: each for name, each in sorted(found.items()) if each is not None}
         own = brokers[consensus.node_id]
-        leader = brokers.get(self._last_leader, own)  # never none: some clients would fail their writes
+        # Always name a leader: some clients would fail their writes.
+        leader = brokers.get(self._last_leader, own)
         if self.is_isolated and (others := [each for each in brokers.values() if each is not own]):
-            leader = others[int(asyncio.get_running_loop().time()) % len(others)]  # they may know more
+            leader = others[int(asyncio.get_running_loop().time()) % len(others)]  # they may know the leader
         voters = {name: member.number for name, member in members.items() if not member.learner}
         lagging = {name for name, peer in peers.items() if not peer.connected or peer.state == "snapshot"}
         replicas = sorted(voters.values())
@@ -125,10 +132,10 @@ class Brokers:
         )
 
     def read_replica(self, view: ClusterView, rack: str) -> int:
-        """Return a follower in this rack that is fit to serve reads, or -1.
+        """Return a follower in this rack that is ready to serve reads, or -1.
 
-        The followers are polled in the background, and only while clients ask. A client that is sent to a
-        follower that has just become stale is refused there, and returns.
+        The followers are polled in the background, and only while clients ask. If the follower has just
+        become stale, it refuses the client, which returns to the leader.
         """
         in_rack = [
             each.node_id for each in view.brokers if each.rack == rack and each.node_id in view.in_sync
@@ -143,7 +150,7 @@ class Brokers:
         self._unready = await self._unready_peers()
 
     def topic_with_id(self, given: bytes) -> Topic | None:
-        """Return the topic that a Kafka id stands for."""
+        """Return the topic with this Kafka topic id, or None."""
         created_ms, number = _TOPIC_ID.unpack(given)
         topic = self._raft_group.machine.topics.with_id(number)
         return topic if topic is not None and topic.created_ms == created_ms else None
@@ -157,7 +164,7 @@ class Brokers:
 
 
 def topic_id_of(topic: Topic | service_pb2.TopicDescription) -> bytes:
-    """Return a topic's id in Kafka's 16 bytes. A client takes any change of it for a new topic."""
+    """Return a topic's 16-byte Kafka id. Clients treat a changed id as a recreated topic."""
     return _TOPIC_ID.pack(topic.created_ms, topic.topic_id)
 
 

@@ -28,12 +28,12 @@ from quorumlog.proto.reason import Reason
 
 _Response = TypeVar("_Response", bound=Message)
 
-NOT_REQUESTED: Final = -(2**31)  # in place of authorized operations
+NOT_REQUESTED: Final = -(2**31)  # the value of authorized operations that were not requested
 
 
 @dataclass(slots=True)
 class ListenerContext:
-    """See the module."""
+    """The components of the node that all handlers share."""
 
     config: Config
     kafka: KafkaConfig
@@ -42,41 +42,44 @@ class ListenerContext:
     budget: ResponseBudget
     brokers: Brokers
     time_index: TimeIndex
-    altering: asyncio.Lock = field(default_factory=asyncio.Lock)  # a topic's configs
+    altering: asyncio.Lock = field(default_factory=asyncio.Lock)  # serializes changes of topic configs
 
 
 class Client(Protocol):
-    """The connection of a request."""
+    """The connection on which a request arrived."""
 
     peer: str  # as quotas and logs name it
     host: str
-    listener: int  # the position in `kafka.listen`
+    listener: int  # the index in `kafka.listen`
     sasl: Sasl
     positions: Positions
-    evicted: tuple[str, float]  # the group that has last refused it as a member, and when
+    evicted: tuple[str, float]  # the group that last rejected it as a member, and when
 
     def charge(self, owner: str, kind: str, size: int) -> int:
-        """Charge a quota; return for how many ms the connection is not read afterwards."""
+        """Charge a quota, and return for how many milliseconds the connection is muted."""
 
     async def reserve(self, size: int) -> None:
-        """Return when the node has room for a response of this size. Raises Refusal (BUSY)."""
+        """Wait for buffer space for a response of this size. Raises Refusal (BUSY)."""
 
 
 class IdleRequest(Protocol):
-    """A request that has waited in vain. Its repeats need no parsing and no task while nothing changes."""
+    """A long poll that returned nothing.
+
+    While nothing changes, identical requests need no parsing or task.
+    """
 
     response: list[bytes]
 
     def is_current(self, call: KafkaCall) -> bool:
-        """Say whether a repeat would get the same response now."""
+        """Return whether an identical request would get the same response now."""
 
     def watch(self, call: KafkaCall) -> asyncio.Future[None]:
-        """Wait as the request did."""
+        """Return a future that completes when the long poll should end."""
 
 
 @dataclass(slots=True)
 class KafkaCall:
-    """See the module. It is also the Call that the services get."""
+    """One request as its handler sees it. It also implements Call for the services."""
 
     context: ListenerContext
     client: Client
@@ -96,7 +99,7 @@ class KafkaCall:
         return self.context.brokers.view(self.client.listener)
 
     def topic(self, name: str) -> Topic:
-        """Return a topic that the caller has the right to. Raises Refusal."""
+        """Return a topic, after checking the caller's permission. Raises Refusal."""
         self.caller.require(name)
         topic = self.context.raft_group.reader.topic(name)
         if queue_id_of(topic) is not None:  # delayed jobs have no meaning for a Kafka client
@@ -104,26 +107,26 @@ class KafkaCall:
         return topic
 
     def place(self, name: str, partition: int) -> TopicPartition:
-        """Return a partition of such a topic. Raises Refusal."""
+        """Return a topic partition, after checking the caller's permission. Raises Refusal."""
         topic = self.topic(name)
         if not 0 <= partition < len(topic.partitions):
             raise Refusal.of(unknown_partition(topic, partition))
         return TopicPartition(topic, partition)
 
     def visible_topics(self) -> list[Topic]:
-        """Return the topics that the caller may know of, by name."""
+        """Return the topics that the caller may see, sorted by name."""
         topics = self.context.raft_group.machine.topics.by_name()
         return [each for each in topics if self.caller.sees(each.name) and queue_id_of(each) is None]
 
     async def native(self, method: Method, request: Message, response: type[_Response]) -> _Response:
-        """Call a service, which checks the rights, audits, and forwards to the leader."""
+        """Call a native service, which authorizes, audits and forwards the request to the leader."""
         call = replace(self, caller=self.caller.calling(method))
         call.caller.admit()
         raw = await self.context.services.runner.handlers[method](request.SerializeToString(), call)
         return response.FromString(raw or b"")
 
     def charge(self, kind: str, size: int) -> None:
-        """Count against a quota. The response tells the client for how long it is throttled."""
+        """Charge a quota, and set the response's throttle time."""
         if self.context.raft_group.machine.quotas:
             self.throttled_ms = max(self.throttled_ms, self.client.charge(self.owner, kind, size))
 
@@ -137,5 +140,5 @@ class KafkaCall:
         await self.client.reserve(size)
 
 
-# Returns the response: its fields, or the pieces of its encoding. If it raises, the connection is closed.
+# A handler returns the response's fields, or its encoded pieces. If it raises, the connection is closed.
 Handler: TypeAlias = Callable[[KafkaCall, Fields], Awaitable[Fields | list[bytes]]]

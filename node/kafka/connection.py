@@ -1,10 +1,10 @@
-"""KafkaConnection: splits frames, starts their handlers, and responds in the order of the requests.
+"""A Kafka client's connection.
 
     frame   size 4 | API key 2 | version 2 | correlation id 4 | client id | tags, if flexible | request
 
-Produce requests begin in order and overlap. Every other request runs alone. While a request cannot begin,
-nothing more is read, so a connection holds one waiting frame at most. A client with acks=0 may leave right
-after its last write, so its connection is drained: the requests that have arrived still run.
+Produce requests are pipelined: they start in order and overlap. Every other request runs alone. While a
+request has to wait, reading pauses, so a connection buffers at most one waiting frame. A client with acks=0
+may disconnect right after its last write, so its connection is drained: requests that have arrived still run.
 """
 
 from __future__ import annotations
@@ -47,14 +47,14 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 FRAME_BYTES_MAX: Final = 20 * MIB
-# The largest frame before the sign-in. Larger ones count against the node's cap.
+# The largest frame before authentication. Larger ones count against the listener's HELD_BYTES_MAX.
 SMALL_BYTES: Final = 64 * 1024
-_IN_THREAD_BYTES: Final = 8 * 1024  # of a request that a thread parses, and whose response it encodes
-_INLINE_ELEMENTS: Final = 4_096  # of a Produce request that the event loop parses
+_IN_THREAD_BYTES: Final = 8 * 1024  # a larger request is parsed in a thread, which also encodes its response
+_INLINE_ELEMENTS: Final = 4_096  # a Produce request with more is parsed in a thread
 _PIECE_BYTES: Final = 4 * 1024  # a response whose pieces are larger on average is sent without joining them
 _PIPELINED_MAX: Final = 128
 _SIGN_IN_S: Final = 10.0
-_THROTTLE_LOOK_S: Final = 1.0  # the quota may change meanwhile
+_THROTTLE_LOOK_S: Final = 1.0  # between checks of a muted connection, since the quota may change
 _SIZE, _HEADER = struct.Struct(">i"), struct.Struct(">hhi")
 _RESPONSE_HEADER: Final = struct.Struct(">ii")  # size, correlation id
 
@@ -67,14 +67,14 @@ class _Request:
     size: int
     began_s: float
     has_tags: bool = False  # in its response's header
-    response: list[bytes] | None = None  # empty: there is none to send
+    response: list[bytes] | None = None  # empty: no response is sent
 
     def __str__(self) -> str:
         return f"{self.api.name} (key {self.api.key}), version {self.version}"
 
 
 class KafkaConnection(asyncio.Protocol):
-    """See the module, and Client in call.py."""
+    """Splits frames, starts their handlers, and responds in request order. It implements call.Client."""
 
     transport: asyncio.Transport
     sasl: Sasl
@@ -84,19 +84,20 @@ class KafkaConnection(asyncio.Protocol):
         self.listener = endpoint
         self.positions = Positions()
         self.evicted = "", -math.inf
-        self.is_unauthenticated = False  # it has no certificate, and has not signed in yet
-        self.task: asyncio.Future[None] | None = None  # nothing else begins while there is one
+        self.is_unauthenticated = False
+        self.task: asyncio.Future[None] | None = None  # no other request starts while it runs
         self._listener = listener
         self._context = listener.context
         self._certificate: bytes | None = None
         self._buffer = bytearray()
-        self._requests: deque[_Request] = deque()  # begun, and not sent yet
+        self._requests: deque[_Request] = deque()  # started, and not yet responded to
         self._admitted = 0  # call slots that it holds at the listener
         self._client_id = ""
         self._idle: tuple[tuple[Any, bytes], IdleRequest] | None = None  # with its request's class and bytes
-        self._timer: asyncio.TimerHandle | None = None  # ends a stranger, or looks whether a quota is paid
+        # The authentication timeout, or the next throttle check.
+        self._timer: asyncio.TimerHandle | None = None
         self._debts: set[tuple[str, str]] = set()  # owner and kind of the quotas that mute it
-        self._slots: list[ResponseSlot] = []  # of responses that the socket has not taken
+        self._slots: list[ResponseSlot] = []  # of responses that are still buffered
         self._reserved: ResponseSlot | None = None
         self._is_full = self._is_paused = self._is_advancing = self._is_holding = False
         self._skips_acks = self._is_draining = False
@@ -125,14 +126,14 @@ class KafkaConnection(asyncio.Protocol):
         self._is_draining = self._skips_acks and not self._is_full
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio. Writes that were proposed may still be applied."""
+        """Drain or end the connection. Writes that were already proposed may still be applied."""
         if self._is_draining:
             self.advance()
         else:
             self._end()
 
     def pause_writing(self) -> None:
-        """See asyncio: a client that reads no responses may send no requests."""
+        """Stop starting requests until the client reads its responses."""
         self._is_full = True
 
     def resume_writing(self) -> None:
@@ -162,7 +163,7 @@ class KafkaConnection(asyncio.Protocol):
         return bool(self._requests)
 
     def close(self, why: str, level: int = logging.INFO) -> None:
-        """End the connection after the responses that were sent."""
+        """Close the connection after flushing the responses already written."""
         if not self.transport.is_closing():
             logger.log(level, "disconnected Kafka client %r at %s: %s", self._client_id[:100], self.peer, why)
             self.transport.close()
@@ -170,7 +171,7 @@ class KafkaConnection(asyncio.Protocol):
             self._end()
 
     def abort(self) -> None:
-        """End the connection now, also one that is being drained."""
+        """Close the connection immediately, even if it is being drained."""
         self.transport.abort()
         if self._is_draining:
             self._end()
@@ -193,8 +194,8 @@ class KafkaConnection(asyncio.Protocol):
     # Requests.
 
     def advance(self) -> None:
-        """Begin the requests that may begin."""
-        if self._is_advancing:  # a response that came at once
+        """Start the buffered requests that may run now."""
+        if self._is_advancing:  # reentered by a request that completed synchronously
             return
         self._is_advancing = True
         try:
@@ -208,7 +209,8 @@ class KafkaConnection(asyncio.Protocol):
             self._end()
         if self.transport.is_closing():
             return
-        # With a small backlog it reads on: only then does it see that the client has gone.
+        # Keep reading while the backlog is small, because only a read detects that the client has
+        # disconnected.
         if (pauses := waits and len(self._buffer) > SMALL_BYTES) != self._is_paused:
             self._is_paused = pauses
             (self.transport.pause_reading if pauses else self.transport.resume_reading)()
@@ -220,7 +222,7 @@ class KafkaConnection(asyncio.Protocol):
             self._listener.record_buffered(self, held if self._is_holding else 0)
 
     def _begin_all(self) -> bool:
-        """Return whether a whole frame has to wait."""
+        """Start buffered requests, and return whether a complete frame has to wait."""
         buffer = self._buffer
         while len(buffer) >= _SIZE.size and (self._is_draining or not self.transport.is_closing()):
             (size,) = _SIZE.unpack_from(buffer)
@@ -252,7 +254,7 @@ class KafkaConnection(asyncio.Protocol):
         return False
 
     def _api(self, key: int, version: int) -> Api:
-        """Return the API of the next request, if it can be answered. Raises BadRequest."""
+        """Return the API with this key. Raises BadRequest if the key or version is unsupported."""
         api = APIS.get(key)
         if api is None:
             problem = f"API key {key}, version {version}, is not supported"
@@ -261,7 +263,7 @@ class KafkaConnection(asyncio.Protocol):
             if lowest <= version and (version <= api.highest or api is API_VERSIONS):
                 return api
             problem = f"{api.name} (key {key}): expected version {lowest} to {api.highest}, got {version}"
-        with suppress(BadRequest):  # for the log, if it has arrived
+        with suppress(BadRequest):  # read the client id for the log, if it has arrived
             cursor = Cursor(bytes(self._buffer[:SMALL_BYTES]), _SIZE.size + _HEADER.size)
             self._client_id = cursor.string(is_flexible=False) or ""
         raise BadRequest(problem)
@@ -269,7 +271,7 @@ class KafkaConnection(asyncio.Protocol):
     def _begin(self, request: _Request, cursor: Cursor) -> None:
         api, version = request.api, request.version
         self._client_id = cursor.string(is_flexible=False) or ""
-        if api is API_VERSIONS and version > api.highest:  # in a version that every client reads
+        if api is API_VERSIONS and version > api.highest:  # respond in version 0, which every client can read
             refusal = {"error_code": ErrorCode.unsupported_version, "api_keys": [versions_of(api)]}
             self._finish(request, [encode(message_class(api.name, 0, "Response"), refusal)])
             return
@@ -372,7 +374,7 @@ class KafkaConnection(asyncio.Protocol):
     # Responses.
 
     def _produced(self, request: _Request, response: list[bytes] | bool) -> None:
-        if response is False:  # the only way to tell a client with acks=0
+        if response is False:  # closing is the only way to report an error with acks=0
             self.close("a write with acks=0 failed")
         self._finish(request, [] if isinstance(response, bool) else response)
         if self._buffer:  # not from within the callback of a commit

@@ -1,4 +1,4 @@
-"""KafkaListener: the ports of the Kafka listener, with the limits on all its connections together."""
+"""The Kafka listener's ports, and the limits across all its connections."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from quorumlog.proto.protocol import MIB
 if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
 
-HELD_BYTES_MAX: Final = 128 * MIB  # of large requests that are arriving or waiting
+HELD_BYTES_MAX: Final = 128 * MIB  # the total size of buffered large requests
 _LOOK_S: Final = 0.02
 
 
@@ -46,13 +46,13 @@ class KafkaListener(TcpListener[KafkaConnection]):
         certificates: Certificates | None,
         unready_peers: Callable[[], Awaitable[set[str]]],
     ) -> None:
-        assert config.kafka is not None, "this front exists only if it is configured"
+        assert config.kafka is not None, "this listener exists only if it is configured"
         brokers = Brokers(raft_group, config.kafka, unready_peers)
         self.context = ListenerContext(
             config, config.kafka, raft_group, services, budget, brokers, TimeIndex(raft_group)
         )
         super().__init__("kafka", config, grants, certificates)
-        self._held: dict[KafkaConnection, int] = {}  # the one that has held bytes for longest first
+        self._held: dict[KafkaConnection, int] = {}  # buffered bytes, oldest holder first
         self._held_bytes = 0
         self._waiting: dict[KafkaConnection, None] = {}  # for a call slot, oldest first
         self._resumed: KafkaConnection | None = None  # may take a slot although others wait

@@ -11,7 +11,10 @@ _FORMER_TOPIC: Final = -1
 
 
 class Positions:
-    """Kafka clients keep positions by topic name, and can carry them over to a recreated topic."""
+    """Tracks a connection's fetch positions, to detect one that belongs to a deleted topic.
+
+    Kafka clients keep positions by topic name, and can carry them over to a recreated topic.
+    """
 
     __slots__ = ("_last",)
 
@@ -20,7 +23,7 @@ class Positions:
         self._last: dict[tuple[str, int], tuple[int, int, int]] = {}
 
     def is_stale(self, place: TopicPartition, offset: int) -> bool:
-        """Say whether a fetch at this offset continues a series that began in a former topic."""
+        """Return whether a fetch at this offset continues from a position in a deleted topic of that name."""
         last = self._last.get((place.topic.name, place.number))
         if last is None or offset == place.partition.start_offset:
             return False
@@ -30,7 +33,8 @@ class Positions:
         """Remember a fetch."""
         topic_id = _FORMER_TOPIC if self.is_stale(place, offset) else place.topic.topic_id
         self._last[place.topic.name, place.number] = topic_id, offset, next_offset
-        if len(self._last) > MAX_PARTITIONS:  # only with deleted topics; the next fetch records the others
+        if len(self._last) > MAX_PARTITIONS:
+            # Possible only with deleted topics; the next fetch restores the live ones.
             self._last.clear()
 
     def forget(self, place: TopicPartition) -> None:

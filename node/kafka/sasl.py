@@ -1,4 +1,4 @@
-"""Sasl: the sign-in of one connection, with PLAIN or SCRAM (RFC 5802, without channel binding)."""
+"""SASL authentication with PLAIN or SCRAM (RFC 5802, without channel binding)."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _CLIENT_FINAL: Final = re.compile(r"(c=([^,]*),r=([^,]+)(?:,.*)?),p=([A-Za-z0-9+
 
 
 class Sasl:
-    """A connection has one attempt."""
+    """The SASL exchange of one connection, which gets a single attempt."""
 
     def __init__(self, logins: Logins | None, peer: str) -> None:
-        """`logins`: None if this node takes no passwords."""
+        """`logins` is None if password authentication is off."""
         self.mechanisms = [] if logins is None else [PLAIN, *scram.HASHES]
         self.mechanism = ""  # from the handshake
         self.user: Principal | None = None
@@ -68,7 +68,7 @@ class Sasl:
 
     def _final(self, logins: Logins, challenge: Challenge, message: str) -> str:
         match = _CLIENT_FINAL.fullmatch(message)
-        # librdkafka before 2.6.1 repeats its own nonce in front.
+        # librdkafka before 2.6.1 prepends its own nonce a second time.
         if (
             match is None
             or not match[3].endswith(self._nonce)

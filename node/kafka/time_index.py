@@ -1,7 +1,7 @@
-"""TimeIndex: finds records by their own timestamps, which are in no order.
+"""Finds records by their producer timestamps, which are not ordered.
 
-A search skips files by their largest timestamps in the catalogue, scans the rows of one file, and decodes one
-batch. Of a columnar batch only the first and the last timestamp count for that.
+A search skips files by their largest timestamps in the catalogue, scans the index of one file, and decodes
+one batch. A columnar batch is selected only by its first and last timestamp.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto.batch import decode_checked_batch
 from quorumlog.storage.offset_index import NO_TIMESTAMP, BatchRow, Span
 
-_ROWS: Final = 128  # in one lookup
+_ROWS: Final = 128  # per lookup
 
 
 class TimestampedOffset(NamedTuple):
-    """A record."""
+    """The timestamp and offset of a record."""
 
     timestamp_ms: int
     offset: int
 
 
 class TimeIndex:
-    """See the module. All methods raise what Reader raises, and BatchError."""
+    """Serves ListOffsets by timestamp. All methods raise what Reader raises, and BatchError."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
@@ -55,8 +55,8 @@ class TimeIndex:
     async def largest(self, place: TopicPartition) -> TimestampedOffset | None:
         """Return the first record with the largest timestamp.
 
-        The most promising candidate is split until it is a record: file, block, batch. Bounds may be too
-        high, since a batch may have lost its largest record to redaction or trimming.
+        This is a best-first search through files, blocks and batches. Their stored maximums are only upper
+        bounds, because redaction or trimming may have removed the record with the largest timestamp.
         """
         start = await self._reader.earliest(place)
         files = await self._reader.look_up(

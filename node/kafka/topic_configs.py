@@ -1,7 +1,7 @@
-"""Kafka's topic configs, and the topic settings that they stand for.
+"""Maps Kafka's topic configs to topic settings.
 
-A topic keeps the configs that Kafka clients have set, as they wrote them, and echoes them. Those with an
-effect also become settings; if a native client changes such a setting later, the setting is shown.
+A topic stores the configs that Kafka clients set, verbatim, and returns them. Those that have an effect also
+become settings. If a native client changes such a setting later, its value is returned instead.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ POLICY: Final = "cleanup.policy"
 # Kafka's numbers for the types of configs.
 BOOLEAN, STRING, INT, LONG, DOUBLE, LIST = 1, 2, 3, 5, 6, 7
 _LONG_MAX: Final = 2**63 - 1
-_FOR_EVER: Final = 2**53  # and above: clients write the largest long for "no limit"
+_FOR_EVER: Final = 2**53  # larger values mean no limit: clients send the largest long
 
 
 class Config(NamedTuple):
-    """One name. `setting`: the field of TopicSettings; empty: it has no effect."""
+    """One Kafka topic config. `setting` is its field in TopicSettings, or empty if it has no effect."""
 
     kind: int
     default: str
@@ -97,7 +97,7 @@ def configs_of(settings: TopicSettings) -> dict[str, str]:
 
 
 def changes_for(configs: Mapping[str, str], present: TopicSettings = UNLIMITED) -> entry_pb2.TopicSettings:
-    """Return the change after which a topic has exactly these configs. Raises KafkaError."""
+    """Return the settings change that gives a topic exactly these configs. Raises KafkaError."""
     for name, text in configs.items():
         _check(name, text)
     stored = json.dumps(dict(configs), sort_keys=True, separators=(",", ":")) if configs else ""
@@ -119,12 +119,12 @@ def config_named(name: str) -> Config:
 
 
 def items(text: str) -> list[str]:
-    """Return the items of a list."""
+    """Split a comma-separated config value."""
     return [each.strip() for each in text.split(",") if each.strip()]
 
 
 def _stored(text: str) -> dict[str, str]:
-    """A native client can write anything into the setting."""
+    """Parse the stored configs. Ignore invalid ones, since a native client can store any text."""
     with suppress(ValueError, AttributeError, TypeError, RecursionError, KafkaError):
         configs: dict[str, str] = json.loads(text or "{}")
         for name, value in configs.items():
@@ -143,9 +143,7 @@ def _effects(configs: Mapping[str, str]) -> dict[str, Any]:
         if name == POLICY or not config.setting:
             continue
         number = int(configs.get(name, config.default))
-        if (
-            name in _RETENTION
-        ):  # without "delete" they have no effect in Kafka, and here they would cut the topic
+        if name in _RETENTION:  # in Kafka these have no effect without "delete"
             number = max(number, 1) if 0 <= number < _FOR_EVER and "delete" in policy else 0
         elif number >= _FOR_EVER:
             number = 0 if name == "max.compaction.lag.ms" else _FOR_EVER

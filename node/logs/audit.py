@@ -48,7 +48,7 @@ def fields_of(record: logging.LogRecord) -> dict[str, object]:
 
 
 class _PrivateFiles(RotatingFileHandler):
-    """Creates each file for the node's user and group alone: a log shipper can join the group."""
+    """Makes each file readable only by the node's user and group. A log shipper can join the group."""
 
     def _open(self) -> TextIOWrapper:
         descriptor = os.open(self.baseFilename, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o640)
@@ -57,5 +57,5 @@ class _PrivateFiles(RotatingFileHandler):
 
 class _JsonLines(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line of an event."""
+        """Format an event as a JSON line."""
         return json.dumps(fields_of(record), default=str)

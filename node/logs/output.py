@@ -58,7 +58,7 @@ def event_time(record: logging.LogRecord) -> str:
 
 
 def event_name(logger: str, template: str) -> str:
-    """Return the name of a kind of event: its module, and the first words of its message without values."""
+    """Return an event's name: the logger's last component, and the first words of the message template."""
     words = re.findall(r"[a-z0-9]+", _PLACEHOLDER.sub("", template).lower())
     return f"{logger.rpartition('.')[2]}.{'_'.join(words[:_NAME_WORDS])}"
 
@@ -75,12 +75,12 @@ class _Text(logging.Formatter):
         super().__init__(f"%(asctime)s %(levelname)s {node_id} %(name)s: %(message)s")
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        """Return the first line; a traceback may follow."""
+        """Format the first line. A traceback may follow it."""
         ids = "".join(f" {name}={value}" for name, value in getattr(record, "ids", {}).items())
         return super().formatMessage(record) + ids
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line."""
+        """Format a record as text."""
         repeats = getattr(record, "repeats", 0)
         return super().format(record) + (
             f" (repeated {'once' if repeats == 1 else f'{repeats} times'})" if repeats else ""
@@ -88,14 +88,14 @@ class _Text(logging.Formatter):
 
 
 class _Json(logging.Formatter):
-    """A line of JSON for each event. `event` names its kind."""
+    """Formats each record as a JSON line, whose `event` field identifies the kind of message."""
 
     def __init__(self, node_id: str) -> None:
         super().__init__()
         self._node_id = node_id
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line."""
+        """Format a record as JSON."""
         fields: dict[str, object] = {
             "time": event_time(record),
             "level": record.levelname.lower(),
@@ -121,7 +121,7 @@ class _Folding(logging.StreamHandler[TextIO]):
         self._logged: dict[tuple[str, str], _LoggedMessage] = {}  # by logger and message, the oldest first
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write the event, or count it."""
+        """Write the record, or count it if it is a repeat."""
         try:
             now, key = self._clock(), (record.name, record.getMessage())
             self._end_before(now - FOLD_S)

@@ -22,7 +22,7 @@ from quorumlog.node.logs.audit import NAME as AUDIT_LOGGER
 from quorumlog.proto.protocol import REQUEST_ID
 
 _TRACEPARENT: Final = "traceparent"
-# Callers choose these values, so only text that matches may reach a log.
+# Callers choose these values, so only text that matches these patterns is logged.
 _ID: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _PARENT: Final = re.compile(r"00-([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
 _TRACES_TAG: Final = b"\x7a"  # field 15, which clients put first in a message
@@ -53,12 +53,15 @@ class Request:
 
     @property
     def parent(self) -> re.Match[str] | None:
-        """The traceparent, with the trace id as its group."""
+        """The matched traceparent. Its regex group is the trace id."""
         return _PARENT.search(self._head.decode("latin-1")) or _PARENT.fullmatch(self._given(_TRACEPARENT))
 
     @property
     def is_running(self) -> bool:
-        """Whether the call's own task runs: timers and tasks inherit its context, and may outlive it."""
+        """Whether the current task is the call's own.
+
+        Timers and tasks inherit its context, and may outlive it.
+        """
         try:
             task = asyncio.current_task()
         except RuntimeError:  # another thread
@@ -66,7 +69,7 @@ class Request:
         return task is not None and self._task is not None and self._task() is task
 
     def received(self, message: bytes) -> None:
-        """Note the trace of a message."""
+        """Record the trace context of a message."""
         self._head = message[:_TRACE_BYTES] if message.startswith(_TRACES_TAG) else b""
 
     def _given(self, key: str) -> str:
@@ -74,7 +77,7 @@ class Request:
 
 
 def begin_request(metadata: Iterable[Any] | None = None) -> None:
-    """Begin the request of this task. `metadata`: pairs of key and value."""
+    """Start tracking the current task's request. `metadata` has key-value pairs."""
     _current.set(Request(metadata or ()))
 
 
@@ -94,7 +97,7 @@ def current_metadata() -> tuple[tuple[str, str], ...]:
 
 
 def record_with_ids(*arguments: Any, **named: Any) -> logging.LogRecord:
-    """Make a log record that has the `ids` of its request; for logging.setLogRecordFactory."""
+    """Create a log record with the `ids` of the current request. Pass it to logging.setLogRecordFactory."""
     record, request = logging.LogRecord(*arguments, **named), _current.get()
     if request is not None and (record.name == AUDIT_LOGGER or request.is_running):
         ids = {"request_id": request.request_id}

@@ -2,7 +2,7 @@
 
 What it guarantees
 ------------------
-- Equal entries give equal results, equal views and, byte for byte, equal snapshots.
+- Equal entries give equal results, equal offset indexes and, byte for byte, equal snapshots.
 - A command takes effect as a whole, or not at all; then its result says why.
 - No command of a client can stop it: it refuses commands that it cannot apply, with the same result on every
   node. An entry of a newer build does stop it (UnknownEntry): continuing would make the nodes differ.
@@ -15,24 +15,23 @@ How the parts fit
 -----------------
     LogMachine ─┬─ Topics      names, ids, limits, partitions' offsets        create_topic, ...
                 ├─ Producers   the sequence that each producer's next batch   open_producer
-                │              must have, and the results for repeats
+                │              must have, and the results for retries
                 ├─ Appends     gives batches their offsets; it changes        append
                 │              topics and producers
                 ├─ Settings    the sync policy, quotas, limits of the log     set_sync_policy, ...
                 ├─ Access      what clients may do                            add_grant, set_role, ...
                 ├─ Retention   the starts of partitions and of the log        move_starts, move_log_start
-                └─ Growth      more partitions                                add_partitions
+                └─ PartitionGrowth   more partitions                          add_partitions
 
     machine.py    entry -> commands -> operations -> parts, by a table; snapshots
-    part.py       Part: its operations (check, apply), its bounds, save and load
-    context.py    the entry that is being applied, as the parts see it
+    part.py       Part: its operations (check, apply), its bounds, save and load; Context
     result.py     the results of operations, and refusals
-    state_cut.py  the state as of one entry, encoded in another thread
-    state_interval.py  at which segment rolls a snapshot is written
+    snapshot.py   when a snapshot is taken, and how it is captured for another thread to encode
     producer/     producers and transactions; group/: consumer groups and queues
 
 Terms: an *operation* is one change, a message in entry.proto; a *finding* is the result of an operation's
-check, for its application; a *repeat* is a batch that its producer sent again, and gets its first result.
+check, for its application; a *repeat* is a batch that its producer retried, which gets its first result; a
+*stamp* is an increasing number that identifies a command, used as an id or a generation.
 
 The life of a command
 ---------------------
@@ -47,7 +46,7 @@ To add a part
 Add its operations and its state to entry.proto, write a subclass of Part, and name it in machine.PARTS. The
 Handler of an operation says whether it may share a command with others. A part finds the parts that it
 builds on by class (`parts[Topics]`); `forget_topic` tells it of deleted topics. Older builds do not know the
-operation: the comment at FEATURE_LEVEL explains the consequences.
+operation: feature_level.py explains the consequences.
 
 Left out on purpose
 -------------------

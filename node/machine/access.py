@@ -24,7 +24,7 @@ from quorumlog.proto.reason import Reason
 MAX_GRANTS: Final = 10_000
 MAX_ROLES: Final = 1_000
 MAX_USERS: Final = 10_000
-MAX_BYTES: Final = 1_024  # of one of them: all fit into a message
+MAX_BYTES: Final = 1_024  # per grant, role or user, so that all of them fit into one message
 MAX_NAME_BYTES: Final = 249
 
 

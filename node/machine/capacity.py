@@ -15,7 +15,7 @@ NEARLY_FULL: Final = 0.8
 
 
 class Table(NamedTuple):
-    """One bounded table. Its refusals carry its name: see result.table_full."""
+    """The usage and limit of one bounded table. result.table_full reports the same name."""
 
     name: str
     used: int

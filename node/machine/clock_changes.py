@@ -10,7 +10,7 @@ from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.part import Part, Parts, Saved
 from quorumlog.proto import entry_pb2
 
-CLOCK_LEVEL: Final = 3  # the feature level that has both
+CLOCK_LEVEL: Final = 3  # the feature level that introduced rewinds and steps
 MAX_STEPS: Final = 16  # older steps are summed, which can only make a wait longer
 
 _Pairs = Sequence[tuple[int, int]]
@@ -20,11 +20,12 @@ class ClockChanges(Part):
     """Records clock changes, which are fields of an entry's header and not operations."""
 
     def __init__(self, _parts: Parts) -> None:
-        self.rewinds: list[tuple[int, int]] = []  # see storage/rewinds.py; always this list: storage reads it
+        # Never replaced, because storage holds a reference to it; see storage/rewinds.py.
+        self.rewinds: list[tuple[int, int]] = []
         self.steps: _Pairs = ()  # the log's time after each step, and its size in ms; oldest first
 
     def after_steps_ms(self, time_ms: int) -> int:
-        """Return the latest time that the present clock can have shown when the log's was `time_ms`."""
+        """Return an upper bound of `time_ms` adjusted for the forward clock steps since then."""
         moved_ms = time_ms
         for at_ms, size_ms in self.steps:
             if at_ms >= time_ms:

@@ -10,7 +10,7 @@ STAMP_BITS: Final = 12  # for the number of a command in its entry
 
 
 class Context:
-    """The entry's index, time and view, and the changes that parts report.
+    """The entry that is being applied: its index, time and offset index, and the changes that parts report.
 
     There is no clock: `time_ms` is the only time, and it is the same on every node.
     """
@@ -29,13 +29,11 @@ class Context:
         # The stamp of the command that is being applied. Stamps increase and are never reused.
         self.stamp = raft_index << STAMP_BITS
         self.time_ms = time_ms  # the cluster's clock when the entry was made; only a rewind lowers it
-        self.offset_index = (
-            offset_index  # of the segment that holds the entry: appended batches get their rows here
-        )
+        self.offset_index = offset_index  # the active segment's offset index, which gets a row for each batch
         # Partitions that grew, with the bytes added, or whose topic was deleted.
         self.changed = changed
-        # Positions in the segment's file: of the body of the operation that is being applied, and of the one
-        # that follows all those seen so far. Only the machine sets them.
+        # File positions in the segment: of the current operation's body, and of the next body. Only the
+        # machine sets them.
         self.body = self.next_body = first_body
         # The effects of the operations checked so far, in the same command. Each part has its own keys.
         self.staged: dict[Any, Any] = {}

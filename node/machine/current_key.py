@@ -32,7 +32,7 @@ class CurrentKey(Part):
         self._redactions = parts[Redactions]
         self._topics = parts[Topics]
         self._level = parts[FeatureLevel]
-        self.key_id: int | None = None  # 0: encryption was turned off; None: no entry has decided yet
+        self.key_id: int | None = None  # 0: encryption is off; None: undecided
         self._counts: dict[int, int] = {}  # by key, most recently chosen last
         parts[Archives].on_written = self._count
 
@@ -73,7 +73,7 @@ class CurrentKey(Part):
         self.key_id, self._counts = key_id, counts
 
     def _use(self, use: entry_pb2.UseKey, _finding: None, context: Context) -> KeyChosen:
-        self._count(0)  # the estimate of a key from before COUNTING_LEVEL stays with that key
+        self._count(0)  # stores the estimate for a key from before COUNTING_LEVEL
         self._choose(use.key_id)
         if use.rewrite:
             self._redactions.rewrite_all(context)

@@ -34,16 +34,16 @@ CAPACITY_LEVEL: Final = 4  # more groups, the group expiry setting, and no evict
 KAFKA_LEVEL: Final = 3
 CLEANER_LEVEL: Final = 4
 BIRTH_ID_LEVEL: Final = 4
-TIMESTAMPS_LEVEL: Final = 4  # views store the largest timestamps, which an older node's scrub would reject
+TIMESTAMPS_LEVEL: Final = 4  # offset indexes store the largest timestamps; an older scrub rejects that
 MERGE_LEVEL: Final = 4  # archive files and backups may hold merged batches
 
 
 class FeatureLevel(Part):
-    """The log's feature level. The machine writes it into snapshots itself, because it is read first."""
+    """The log's feature level. The machine saves it in snapshots itself, because it must be loaded first."""
 
     def __init__(self, _parts: Parts) -> None:
         self.level = 0  # 0: the log has no command yet; the first one decides
-        self.newest = NEWEST_LEVEL  # that this node knows
+        self.newest = NEWEST_LEVEL  # the highest level that this node supports
         self.on_birth_id: Callable[[bytes], None] = lambda birth_id: None
 
     def begin(self, level: int) -> None:
@@ -57,7 +57,7 @@ class FeatureLevel(Part):
             raise UnknownEntry(f"{where}: feature level: expected at most {self.newest}, got {level}")
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """See Part. The operation belongs to level 1: it is how a log leaves that level."""
+        """Return the upgrade operation. It belongs to level 1, so that a log at any level can use it."""
         return {"set_feature_level": Handler(self._check, self._apply)}
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:

@@ -1,4 +1,4 @@
-"""The base class of the state machine's parts."""
+"""The base class of the state machine's parts, and the context in which they apply an entry."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _no_result(_operation: object, _context: Context) -> None:
 
 
 class CommandPosition(IntEnum):
-    """An operation's allowed position in a command. Places must ascend within a command."""
+    """Where an operation may appear in a command. Positions must ascend within a command."""
 
     ALONE = 0  # the only operation of its command
     GUARD = 1
@@ -60,7 +60,7 @@ class Handler(Generic[Operation, Finding]):
     first_result: Callable[[Operation, Context], OperationResult | Refused | None] = _no_result
 
     def level_of(self, operation: Operation) -> int:
-        """Return the feature level that a log needs for this operation, with the fields that it has."""
+        """Return the feature level that this operation needs, given the fields that are set."""
         levels = [
             level for name, level in self.field_levels.items() if _is_given(attrgetter(name)(operation))
         ]
@@ -85,16 +85,16 @@ class Part:
         return {}
 
     def forget_topic(self, topic_id: int, context: Context) -> None:
-        """A topic was deleted: remove all references to it."""
+        """Remove all references to a deleted topic."""
 
     def reconfigure_topic(self, topic_id: int, context: Context) -> None:
-        """A topic's settings have changed."""
+        """Handle a change of a topic's settings."""
 
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
-        """Drop what lies below the new start offsets of these topics' partitions."""
+        """Drop the state below the new start offsets of these topics' partitions."""
 
     def rewind_time(self, context: Context) -> None:
-        """The log's time was set back to `context.time_ms`: lower later times that decide an expiry."""
+        """Lower the stored times that decide an expiry, after a rewind to `context.time_ms`."""
 
     def end_command(self) -> None:
         """Enforce the limits after a command. Within a command, checked state must not be evicted."""
@@ -104,7 +104,7 @@ class Part:
         return _save_nothing
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """Read the state from a snapshot, in any thread; calling the result replaces the present state."""
+        """Decode the state from a snapshot, in any thread. Return a function that installs it."""
         return _load_nothing
 
 

@@ -33,7 +33,7 @@ def table_full(table: str, problem: str, reason: Reason = Reason.BAD_REQUEST) ->
 
 
 class LastTransaction(NamedTuple):
-    """The newest transaction of a producer that was applied. Numbers begin at 1 in each epoch."""
+    """A producer's last applied transaction. Numbers start at 1 in each epoch."""
 
     epoch: int
     number: int
@@ -66,57 +66,57 @@ class TopicCreated:
 
 @dataclass(frozen=True, slots=True)
 class TopicDeleted:
-    """The topic was deleted and can no longer be read."""
+    """The topic was deleted."""
 
     topic_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class TopicConfigured:
-    """The topic has these limits from now on."""
+    """The topic's settings were changed."""
 
     topic_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionsAdded:
-    """The topic has more partitions, and they are empty."""
+    """Empty partitions were added to the topic."""
 
     topic_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class TopicArchived:
-    """Older records of the topic are read from archive files."""
+    """The topic's archive files were changed."""
 
     topic_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class RecordsRedacted:
-    """Some records of the topic can no longer be read, or their bytes were erased."""
+    """Records of the topic were redacted, or their bytes were erased."""
 
     topic_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class StartsMoved:
-    """Records before some offsets are not readable any more."""
+    """The start offsets of some partitions were advanced."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProducerOpened:
-    """Appends and transactions of this producer under older epochs are refused from now on."""
+    """The producer was opened with a new epoch, which fences its older epochs."""
 
     producer_id: int
     epoch: int
-    last: LastTransaction | None = None  # of this producer that was applied
+    last: LastTransaction | None = None  # its last applied transaction
     mark: int = 0  # the highest of its transactions
 
 
 @dataclass(frozen=True, slots=True)
 class ProducersForgotten:
-    """Further requests from these producers are refused."""
+    """The producers were deleted, so their further requests are refused."""
 
     producer_ids: tuple[int, ...]
 
@@ -137,14 +137,14 @@ class Transacted:
 
 @dataclass(frozen=True, slots=True)
 class GroupCreated:
-    """A consumer group, without members."""
+    """An empty consumer group was created."""
 
     group_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class GroupConfigured:
-    """The group has these settings from now on."""
+    """The group's settings were changed."""
 
     group_id: int
 
@@ -158,7 +158,7 @@ class GroupDeleted:
 
 @dataclass(frozen=True, slots=True)
 class MemberJoined:
-    """The process is a member; the leader assigns it partitions later."""
+    """The consumer joined the group. The leader assigns it partitions later."""
 
     member_id: int
     epoch: int
@@ -187,12 +187,12 @@ class PartitionsTaken:
 
 @dataclass(frozen=True, slots=True)
 class OffsetsCommitted:
-    """The group resumes at these offsets."""
+    """The group's offsets were committed."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupSought:
-    """The group resumes at these offsets; owners hold their partitions under this new assignment."""
+    """The group's offsets were reset. Owners keep their partitions, under a new assignment."""
 
     granted_at: int
 
@@ -206,14 +206,14 @@ class RecordsSettled:
 
 @dataclass(frozen=True, slots=True)
 class LevelSet:
-    """Later entries may use the features of this level."""
+    """The feature level was set, so later entries may use its features."""
 
     level: int
 
 
 @dataclass(frozen=True, slots=True)
 class PolicySet:
-    """Acknowledgements after this entry are given under `policy` (entry_pb2.SyncPolicy)."""
+    """The sync policy (entry_pb2.SyncPolicy) was set, for all later entries."""
 
     policy: int
 
@@ -227,7 +227,7 @@ class AccessChanged:
 
 @dataclass(frozen=True, slots=True)
 class KeyChosen:
-    """This key encrypts new records; 0: none does."""
+    """The encryption key for new records was set; 0 turns encryption off."""
 
     key_id: int
 
@@ -248,7 +248,7 @@ class QuotaSet:
 
 @dataclass(frozen=True, slots=True)
 class LogStartMoved:
-    """Entries before `raft_index` are not readable any more."""
+    """The log's start was advanced to `raft_index`."""
 
     raft_index: int
 

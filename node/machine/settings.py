@@ -19,7 +19,7 @@ MAX_CLIENTS_BYTES: Final = 249
 
 
 class Quota(NamedTuple):
-    """The limits of each client that matches a name; 0: no limit."""
+    """The quota of each client that matches a pattern. 0 means no limit."""
 
     clients: str  # a pattern
     produce_bytes_per_s: int = 0

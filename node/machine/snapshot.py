@@ -1,9 +1,4 @@
-"""Snapshot capture: the state as of one entry, frozen on the event loop and encoded in another thread.
-
-With 20,000 partitions and 30,000 producer streams, encoding takes half a second, which is too long for the
-loop that handles heartbeats. A capture therefore shares immutable objects with the machine (a stream, a
-producer's bytes), and copies the rest.
-"""
+"""Decides when a snapshot is taken, and captures the state for it."""
 
 from __future__ import annotations
 
@@ -20,13 +15,17 @@ class _Frozen(NamedTuple):
 
 
 class SnapshotCapture:
-    """A frozen state that any thread can encode.
+    """The state as of one entry, frozen on the event loop and encoded in another thread.
 
-    - The bytes are the same on every node, whatever the machine has applied meanwhile.
+    With 20,000 partitions and 30,000 producer streams, encoding takes half a second, which is too long for
+    the loop that handles heartbeats. A capture therefore shares immutable objects with the machine (a stream,
+    a producer's bytes), and copies the rest.
+
+    The bytes are the same on every node, whatever the machine has applied meanwhile.
     """
 
     def __init__(self, head: entry_pb2.StateSnapshot, parts: Sequence[Saved]) -> None:
-        """`head`: the snapshot without the parts' fields."""
+        """`head` is the snapshot without the parts' fields."""
         # Replaced by the encoded bytes in one step, because two threads may encode at the same time.
         self._content: _Frozen | bytes = _Frozen(head, parts)
 

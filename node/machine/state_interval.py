@@ -19,7 +19,16 @@ SEGMENTS_MAX: Final = 16  # without a snapshot: retention drops them together
 
 
 class SnapshotInterval:
-    """Tracks the log's growth since the last snapshot."""
+    """Decides at which segment rolls a snapshot is written.
+
+    A 100 MB snapshot for each 64 MiB segment would more than double the disk writes. So the log grows by four
+    times the snapshot's size before the next one is taken. A restart replays at most that much, plus one
+    segment.
+
+    All replicas decide alike. Entries and snapshots have the same sizes everywhere, and each snapshot records
+    the size of its predecessor, so a replica that starts from it continues like the others. The predecessor's
+    size is the one that counts, because the newest snapshot may not be encoded yet.
+    """
 
     def __init__(self) -> None:
         self._previous_bytes = 0  # size of the snapshot before the newest

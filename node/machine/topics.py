@@ -1,9 +1,9 @@
-"""The topics of the state machine: names, ids and how far each partition reaches.
+"""The topics of the state machine: names, ids and the offset range of each partition.
 
 Rules:
 - A topic's id is the raft index of the entry that created it, so ids rise and are never used again.
 - Offsets of a partition run from start_offset (first readable) to next_offset (given to the next record).
-- The numbers of topics and partitions are bounded: every segment's view lists each partition.
+- The numbers of topics and partitions are bounded: every segment's offset index lists each partition.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
 _CONTROLS = re.compile("[\x00-\x1f\x7f-\x9f]")
 MAX_NAME_LENGTH = 249
 MAX_PARTITIONS_PER_TOPIC = 1_000
-# Each costs 200 B here and 48 B in the view of every segment: 20,000 are 4 MB of memory.
+# Each takes 200 B here and 48 B in every segment's offset index: 20,000 take 4 MB of memory.
 MAX_PARTITIONS = 20_000
 KAFKA_CONFIGS_BYTES: Final = 2_048
 _KAFKA_FIELDS: Final = dict.fromkeys(("settings.kafka_batch_bytes", "settings.kafka_configs"), KAFKA_LEVEL)
@@ -54,14 +54,14 @@ DAY_MS: Final = 86_400_000
 
 
 class TopicSettings(NamedTuple):
-    """How much is kept of each partition; 0: no limit."""
+    """A topic's retention, compaction and size settings. A limit of 0 means no limit."""
 
     retention_ms: int = 0  # since a record was appended
     retention_bytes: int = 0  # of the newest records, as they are stored
     retention_records: int = 0  # the newest ones
     cleanup: int = entry_pb2.CLEANUP_DELETE
     min_compaction_lag_ms: int = 0  # younger records are all retained
-    max_compaction_lag_ms: int = 7 * DAY_MS  # older ones are compacted, however few they are; 0: no limit
+    max_compaction_lag_ms: int = 7 * DAY_MS  # older records are compacted even if there are few; 0: no limit
     delete_retention_ms: int = DAY_MS  # how long a tombstone is retained as its key's only record
     max_record_bytes: int = 0  # 0: the nodes' limit applies
     key_guards: bool = False  # appends carry the hashes of their keys
@@ -124,7 +124,7 @@ class FrozenTopic(NamedTuple):
     written_at: int
 
     def to_state(self) -> entry_pb2.TopicState:
-        """Return its form in a snapshot."""
+        """Return the topic's snapshot form."""
         return entry_pb2.TopicState(
             topic_id=self.topic_id,
             name=self.name,
@@ -185,7 +185,7 @@ class Topics(Part):
 
     @property
     def version(self) -> tuple[int, int, int]:
-        """Changes whenever a topic is created, deleted or given more partitions."""
+        """A value that changes whenever a topic is created, deleted or gets more partitions."""
         return len(self._by_id), self.newest_id, self._partition_count
 
     def keys(self) -> Iterator[PartitionKey]:
@@ -211,7 +211,7 @@ class Topics(Part):
         return sorted(self._by_id.values(), key=lambda topic: topic.name)
 
     def check_creation(self, topic_id: int, name: str, partitions: int) -> Refused | None:
-        """Return why such a topic cannot be made, or None."""
+        """Return why the topic cannot be created, or None."""
         bad_name = check_name(name)
         if bad_name is not None:
             return bad_name
@@ -270,7 +270,7 @@ class Topics(Part):
         }
 
     def save(self) -> Saved:
-        """See Part. It takes 0.1 us a partition."""
+        """Freeze the topics, which takes 0.1 us per partition."""
         frozen = [
             FrozenTopic(
                 topic.topic_id,
@@ -288,7 +288,7 @@ class Topics(Part):
         return partial(_write, frozen)
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """See Part. A surviving topic keeps its object, because waiting readers refer to it."""
+        """Decode the topics. An existing topic keeps its object, because waiting readers refer to it."""
         return partial(self._adopt, snapshot.topics)
 
     def _check_creation(self, creation: entry_pb2.CreateTopic, context: Context) -> Refused | None:
@@ -345,7 +345,7 @@ class Topics(Part):
         self._by_id[topic_id].thinned_at = context.raft_index
 
     def move_starts(self, starts: Iterable[entry_pb2.TopicStart]) -> None:
-        """Records before these offsets can no longer be read. A start never goes back."""
+        """Advance the start offsets of partitions. A start offset never decreases."""
         for each in starts:
             topic = self._by_id.get(each.topic_id)
             if topic is not None:  # else it was deleted meanwhile

@@ -1,1 +1,1 @@
-"""What a node reports about itself: metrics, health checks, call statistics, its host."""
+"""What a node reports about itself: metrics, health checks and host statistics."""

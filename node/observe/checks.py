@@ -1,15 +1,15 @@
-"""Named checks of this node's health, as Kubernetes and etcd have them, for /livez and /readyz.
+"""Named health checks for /livez and /readyz, in the style of Kubernetes and etcd.
 
-    livez    ping         the process answers
-    readyz   serving      it has started, and is not stopping
+    livez    ping         the process responds
+    readyz   serving      the node has started, and is not stopping
              leader       it knows the leader
-             caught_up    it is fit to serve reads: see raft_group/read_fitness.py
-             member       its votes and copies count
+             caught_up    it is ready to serve reads: see raft_group/read_readiness.py
+             member       it is a voter
              disk_space   its disk is not full
-             data_intact  nothing that it stores is damaged
+             data_intact  none of its files is corrupt
 
-Being alive depends on no other node: a restart because the peers are away helps no caller. Ready means
-that reads here are fresh and writes find their way.
+Liveness depends on no other node, because a restart does not help when the peers are down. Readiness means
+that reads on this node are fresh and that writes reach the leader.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ from quorumlog.node.raft_group.read_readiness import ReadReadiness
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.consensus import Consensus
 
-Check = Callable[[], str]  # why not; empty: it is well
+Check = Callable[[], str]  # returns the reason for a failure, or an empty string
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The results of checks: by name why one failed, or nothing. Those in `excluded` do not count."""
+    """The failure reason of each check by name; empty if it passed. Checks in `excluded` are ignored."""
 
     path: str
     results: Mapping[str, str]
     excluded: frozenset[str]
-    unknown: frozenset[str]  # asked to be excluded, and there is no such check
+    unknown: frozenset[str]  # excluded names that match no check
 
     @property
     def passed(self) -> bool:
-        """Whether all that count are well."""
+        """Whether all checks passed, ignoring the excluded ones."""
         return not any(why for name, why in self.results.items() if name not in self.excluded)
 
     def lines(self) -> list[str]:
-        """Return a line for each check, in the words of Kubernetes."""
+        """Return a line for each check, in the format of Kubernetes."""
         lines = [self._line(name, why) for name, why in self.results.items()]
         if self.unknown:
             lines.append(f"warn: cannot exclude unknown checks: {', '.join(sorted(self.unknown))}")
@@ -56,7 +56,7 @@ class Checks:
 
     def __init__(self, consensus: Consensus, readiness: ReadReadiness) -> None:
         self._consensus = consensus
-        self.unready = "the node is starting"  # set at start and stop; empty: it serves
+        self.unready = "the node is starting"  # empty while the node is serving
         self._live: dict[str, Check] = {"ping": lambda: ""}
         self._ready: dict[str, Check] = {
             "serving": lambda: self.unready,
@@ -69,15 +69,15 @@ class Checks:
 
     @property
     def lacks_state(self) -> bool:
-        """Does this node know no topic, since its state is lost?"""
+        """Whether this node has lost its state, and so knows no topics."""
         return self._consensus.lacks_state
 
     def live(self, excluded: Collection[str] = ()) -> Report:
-        """Is the process alive?"""
+        """Run the liveness checks."""
         return _run("livez", self._live, excluded)
 
     def ready(self, excluded: Collection[str] = ()) -> Report:
-        """Should this node be sent requests?"""
+        """Run the readiness checks."""
         return _run("readyz", self._ready, excluded)
 
     def _leader(self) -> str:

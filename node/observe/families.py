@@ -1,4 +1,4 @@
-"""Families of Prometheus metrics, made of the values of one moment."""
+"""Builds Prometheus metric families from current values."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Labels = Mapping[str, str]
 
 
 def gauge(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> Metric:
-    """Return a gauge; `name` without the prefix."""
+    """Return a gauge. `name` excludes the prefix."""
     metric = GaugeMetricFamily(PREFIX + name, help_)
     for labels, value in samples:
         metric.add_sample(metric.name, dict(labels), value)
@@ -23,7 +23,7 @@ def gauge(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> Met
 
 
 def counter(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> Metric:
-    """Return a counter; `name` without the prefix, and without `_total`."""
+    """Return a counter. `name` excludes the prefix and `_total`."""
     metric = CounterMetricFamily(PREFIX + name, help_)
     for labels, value in samples:
         metric.add_sample(metric.name + "_total", dict(labels), value)
@@ -31,7 +31,7 @@ def counter(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> M
 
 
 def histogram(name: str, help_: str, samples: Iterable[tuple[Labels, Histogram]]) -> Metric:
-    """Return a histogram of durations; `name` without the prefix."""
+    """Return a histogram of durations. `name` excludes the prefix."""
     metric = HistogramMetricFamily(PREFIX + name, help_)
     for labels, durations in samples:
         buckets = durations.cumulative()

@@ -1,4 +1,4 @@
-"""The machine under a node, as far as it tells: its clock, the room on its disk, its process' descriptors."""
+"""Statistics of the machine that a node runs on."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from quorumlog.proto import service_pb2
 if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
 
-_COUNT_AGAIN_S: Final = 5.0  # counting takes a microsecond for each, and the status is asked for often
-# Of Linux, and of macOS and the BSDs.
+_COUNT_AGAIN_S: Final = 5.0  # counting takes 1 us per descriptor, and the status is requested often
+# For Linux, and for macOS and the BSDs.
 _DIRECTORIES: Final = ("/proc/self/fd", "/dev/fd")
 
 
 class Host:
-    """See the module."""
+    """Reports the host's clock, its free disk space and the process's open files."""
 
     def __init__(self, data: str | os.PathLike[str], certificates: Certificates | None) -> None:
-        """`data`: a path on the disk that the log is on."""
+        """`data` is a path on the log's disk."""
         self._data = data
         self._certificates = certificates
         self._copies_unnoticed = why_copies_go_unnoticed(data)
@@ -31,7 +31,7 @@ class Host:
         self._counted_s = float("-inf")
 
     def describe(self, message: service_pb2.NodeStatus) -> None:
-        """Fill in the machine's current figures."""
+        """Add the host's current statistics to a status message."""
         message.clock_ms = time.time_ns() // 1_000_000
         message.open_files = self._count_open_files()
         message.open_files_max = _limit()
@@ -41,7 +41,7 @@ class Host:
         try:
             disk = os.statvfs(self._data)
         except OSError:
-            return  # it has no disk any more: the log tells of that
+            return  # the disk is gone, which the log reports
         message.disk_free_bytes = disk.f_bavail * disk.f_frsize
         message.disk_total_bytes = disk.f_blocks * disk.f_frsize
 
@@ -59,7 +59,7 @@ def _limit() -> int:
 
 
 def open_descriptors() -> list[int]:
-    """Return the numbers of all open descriptors; empty if the system does not tell. Takes 1 us for each."""
+    """Return all open descriptors, or an empty list if the system does not list them. Takes 1 us each."""
     for directory in _DIRECTORIES:
         with contextlib.suppress(OSError):
             return [int(name) for name in os.listdir(directory)]

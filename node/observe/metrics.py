@@ -1,11 +1,10 @@
-"""The page /metrics: Prometheus metrics, made on request from counters that exist anyway.
+"""The /metrics endpoint: Prometheus metrics, built on request from existing counters.
 
-Nothing on the way of a record knows of Prometheus. Names follow its practices: the prefix quorumlog_, base
-units, `_total` for counters, which never fall while the node runs. docs/metrics.md lists them; a test
-compares.
+The read and write paths do not depend on Prometheus. Names follow its conventions: the prefix quorumlog_,
+base units, and `_total` for counters. docs/metrics.md lists them, which a test checks.
 
-Series are bounded: at most TOPICS_MAX topics and PARTITIONS_MAX partitions have series of their own, those
-that come first by name; `quorumlog_metrics_omitted_topics` says how many topics have none.
+Cardinality is bounded: only the first TOPICS_MAX topics and PARTITIONS_MAX partitions by name have their own
+series. `quorumlog_metrics_omitted_topics` counts the other topics.
 """
 
 from __future__ import annotations
@@ -36,11 +35,11 @@ from quorumlog.raft.base.status import Role
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 TOPICS_MAX: Final = 1_000
 PARTITIONS_MAX: Final = 2_000
-_SAMPLES_PER_PIECE: Final = 200  # 10 us of Python each: the loop is held for 2 ms
+_SAMPLES_PER_PIECE: Final = 200  # 10 us each, so a piece blocks the event loop for 2 ms
 
 
 class _One(Collector):
-    """The collector that the exposition takes."""
+    """Wraps one metric as a collector, which `generate_latest` requires."""
 
     def __init__(self, metric: Metric) -> None:
         self._metric = metric
@@ -61,7 +60,7 @@ class Metrics:
         data: str,
         services: Services,
     ) -> None:
-        """`data`: a path on the disk that the log is on."""
+        """`data` is a path on the log's disk."""
         self._work = WorkMetrics(raft_group.machine, services)
         self._readiness = raft_group.readiness
         self._consensus = raft_group.consensus
@@ -77,7 +76,7 @@ class Metrics:
         raft_group.consensus.on_role.append(self._note_leader)
 
     async def text(self, caller: Caller) -> bytes:
-        """Return all that the caller may see; the loop goes on between one piece and the next."""
+        """Render the metrics that the caller may see, yielding to the event loop between pieces."""
         pieces = []
         for metric in chain(self._collect(caller), await self._work.collect(caller)):
             for first in range(0, max(1, len(metric.samples)), _SAMPLES_PER_PIECE):
@@ -279,7 +278,7 @@ class Metrics:
 
 
 def _exposed(metric: Metric, first: int) -> bytes:
-    """Return the samples of a piece as text; the metric's description stands before the first alone."""
+    """Render one piece of a metric's samples. Only the first piece has the HELP and TYPE lines."""
     piece = Metric(metric.name, metric.documentation, metric.type)
     piece.samples = metric.samples[first : first + _SAMPLES_PER_PIECE]
     text = generate_latest(_One(piece))

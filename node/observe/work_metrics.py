@@ -1,8 +1,7 @@
-"""The part of /metrics about consumer groups, queues, the cleaner and quotas.
+"""The metrics of consumer groups, queues, the cleaner and quotas.
 
-At most GROUPS_MAX groups with GROUP_TOPICS_MAX topics have series, those that were made first;
-`quorumlog_metrics_omitted_groups` says how many have none. Lags are counted partition by partition, so the
-loop goes on between one group and the next.
+Only the oldest GROUPS_MAX groups, with GROUP_TOPICS_MAX topics in total, have their own series.
+`quorumlog_metrics_omitted_groups` counts the other groups.
 """
 
 from __future__ import annotations
@@ -28,7 +27,10 @@ GROUP_TOPICS_MAX: Final = 2_000
 
 
 class WorkMetrics:
-    """See the module."""
+    """Collects these metrics.
+
+    It yields to the event loop after each group, since lag is summed by partition.
+    """
 
     def __init__(self, machine: LogMachine, services: Services) -> None:
         self._machine = machine
@@ -37,8 +39,8 @@ class WorkMetrics:
         self._throttle = services.throttle
 
     async def collect(self, caller: Caller) -> list[Metric]:
-        """Return what the caller may see."""
-        listing = caller.calling("GET /groups")  # not every role may know of groups
+        """Return the metrics that the caller may see."""
+        listing = caller.calling("GET /groups")  # not every role may list groups
         seen = [
             group async for group in sliced(self._machine.groups, each_us=2) if listing.sees_group(group.name)
         ]
@@ -98,7 +100,7 @@ class WorkMetrics:
         )
 
     def _about_queues(self, queues: list[Group]) -> Iterator[Metric]:
-        """Yield counters. All are there before the first event, since Prometheus sees only changes."""
+        """Yield the queue counters, including zeros, so that Prometheus sees the first increase."""
         yield counter(
             "queue_redeliveries",
             "Failed job attempts that lead to a redelivery.",
@@ -155,7 +157,7 @@ class WorkMetrics:
 def _by_quota(
     limits: Iterable[tuple[str, str]], values: Mapping[tuple[str, str], float]
 ) -> list[tuple[Labels, float]]:
-    """Return a sample for each quota, by its clients and kind; 0 where nothing has happened yet."""
+    """Return a sample for each quota, labelled by clients and kind; 0 if it has no value yet."""
     known = dict.fromkeys((*limits, *values))
     return [({"clients": clients, "kind": kind}, values.get((clients, kind), 0)) for clients, kind in known]
 

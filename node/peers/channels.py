@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 
 import grpc
 
-# Both directions: a batch of 8 MiB, or an entry's worth of small ones, and its protobuf around it.
+# The message limit in both directions: an 8 MiB batch or a full entry of small ones, plus protobuf overhead.
 MESSAGE_BYTES_MAX = 20 * 1024 * 1024
 # One per member, and some for members that came back under another address.
 _CHANNELS_MAX = 32
@@ -32,7 +32,7 @@ _OPTIONS = (
     ("grpc.enable_http_proxy", 0),
     ("grpc.keepalive_time_ms", 1_000),
     ("grpc.keepalive_permit_without_calls", 1),  # a connection can also break while it is idle
-    ("grpc.keepalive_timeout_ms", 2_000),  # a busy machine is late at times
+    ("grpc.keepalive_timeout_ms", 2_000),  # a busy machine may respond late
     ("grpc.http2.ping_timeout_ms", 2_000),  # newer gRPC versions use this one: a minute by default
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.initial_reconnect_backoff_ms", 50),
@@ -43,7 +43,8 @@ _OPTIONS = (
 )
 
 
-# A channel whose certificate was replaced: a caller may hold it to begin a call; streams may continue.
+# How long a channel stays open after its certificate was replaced: callers may still hold it, or have streams
+# on it.
 _IN_HAND_S = 10.0
 _RETIRING_S = 3600.0
 
@@ -52,7 +53,7 @@ Credentials: TypeAlias = Callable[[], tuple[int, grpc.ChannelCredentials]]
 
 
 class ChannelLease:
-    """A channel lent for one stream. Give it back once the stream has ended."""
+    """A channel leased for one stream. Release it when the stream ends."""
 
     def __init__(self, channel: grpc.aio.Channel, lease: Counter[grpc.aio.Channel]) -> None:
         self.channel = channel

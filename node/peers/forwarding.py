@@ -28,20 +28,20 @@ _FORWARDED: Final[Metadata] = ((NO_FORWARD, "1"),)
 def forwarded(call: Call) -> Metadata:
     """Return the metadata of the same request on its way to the leader."""
     identity = call.caller.identity
-    if identity is None:  # the leader's turns and quotas are for clients, not for the nodes that they reach
+    if identity is None:  # fair scheduling and quotas apply to the client, not to the forwarding node
         return *_FORWARDED, (OWNER, call.owner), *current_metadata()
     return *_FORWARDED, (CALLER, encode_caller(identity)), *current_metadata()
 
 
 def encode_caller(identity: Identity) -> bytes:
-    """Return the value of CALLER: a name, then the certificate's roles or the user's version."""
+    """Encode the CALLER header: the client's name, then its certificate's roles or its user version."""
     if identity.user_version:
         return f"{identity.name}\n{identity.user_version}".encode()
     return "\n".join((identity.name, *sorted(identity.roles))).encode()
 
 
 def decode_caller(claimed: object) -> Identity:
-    """Return the client that a member names. The member has checked what it says about the client."""
+    """Decode the CALLER header. The forwarding member has already authenticated the client."""
     if not isinstance(claimed, bytes) or not 0 < len(claimed) <= _CALLER_BYTES_MAX:
         raise Refusal(Reason.BAD_REQUEST, f"{CALLER}: expected a name and roles")
     try:
@@ -54,7 +54,7 @@ def decode_caller(claimed: object) -> Identity:
 
 
 def leader_refusal(error: grpc.aio.AioRpcError) -> Refusal | None:
-    """Return the refusal that the leader's services sent, or None if the error is not theirs."""
+    """Return the refusal that the leader sent, or None if the error comes from gRPC itself."""
     for key, value in error.trailing_metadata() or ():
         if key == error_details.DETAILS_KEY and isinstance(value, bytes):
             unpacked = error_details.unpack(value)

@@ -35,7 +35,7 @@ async def watch_names(
     why_unknown: Callable[[str], Awaitable[str]] = why_unknown,
     pause_s: float = _PAUSE_S,
 ) -> None:
-    """Log the names that are missing, whenever they change, until there are none or this node votes."""
+    """Log the member names that do not resolve, until all do or this node becomes a voter."""
     hosts = sorted({address.host for address in members.values() if not address.is_number})
     told: dict[str, str] = {}
     while not votes():
@@ -54,7 +54,7 @@ async def watch_names(
 
 
 async def why_unreachable(address: str, timeout_s: float) -> str:
-    """Return why no node listens at a peer address within the timeout; empty if one does."""
+    """Return why a peer address is unreachable within the timeout; empty if it is reachable."""
     host, _, port = address.rpartition(":")
     why = "no response"
     try:

@@ -27,7 +27,7 @@ StreamCallable: TypeAlias = "grpc.aio.StreamStreamMultiCallable[bytes, bytes]"
 
 
 class Relays:
-    """All relays of this node."""
+    """All streams that this node is relaying."""
 
     def __init__(self, consensus: Consensus, tracer: NodeTracer | None) -> None:
         self._consensus = consensus
@@ -46,19 +46,19 @@ class Relays:
             self._relays.pop(relay, None)
 
     def stop(self) -> None:
-        """Read nothing more: each call ends with SHUTTING_DOWN after the leader's responses."""
+        """Stop reading. Each call ends with SHUTTING_DOWN after the leader's pending responses."""
         for relay in self._relays:
             relay.finish()
 
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
         for relay in self._relays:
-            # During an election the old leader's responses may still come; with another leader they may not.
+            # During an election the old leader may still respond. Once there is a new leader, it will not.
             if leader_id not in (None, relay.leader_id):
                 relay.stop()
 
 
 class _Relay:
-    """One stream: bytes to the leader, bytes back."""
+    """Relays one stream's messages in both directions."""
 
     def __init__(
         self,
@@ -118,13 +118,13 @@ class _Relay:
             raise shutting_down()
 
     def finish(self) -> None:
-        """Read nothing more; the call ends after the leader's responses to the requests sent."""
+        """Stop reading. The call ends after the leader has responded to the requests already sent."""
         self._is_finishing = True
         if self._sender is not None:
             self._sender.cancel()
 
     def stop(self) -> None:
-        """End the call at once: another node leads."""
+        """End the call immediately, because the leader has changed."""
         self._is_stopped = True
         self._leader.cancel()
 
@@ -135,7 +135,7 @@ class _Relay:
                 self._leader.done_writing()
             )  # the leader responds to the last requests and ends, and so does run()
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
-            return  # the leader's side ended: reading from it says how
+            return  # the leader ended the stream; reading from it reports why
 
     async def _pass_on(self) -> None:
         try:
@@ -155,7 +155,10 @@ class _Relay:
             return None
 
     def _meaning(self, refusal: Refusal) -> Exception:
-        """Return the error for the caller: with a response to everything sent, no outcome is unknown."""
+        """Translate a stream error for the caller.
+
+        If every request has its response, no outcome is unknown.
+        """
         if refusal.refused.reason is not Reason.OUTCOME_UNKNOWN or self._sent != self._answered:
             return refusal
         if self._is_stopped:

@@ -29,11 +29,12 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Dropped, NotLeader
 from quorumlog.raft.base.status import Role
 
-# Total of the requests that wait here for the leader's response: the leader bounds only its own queue.
+# The total size of forwarded requests that await a response. The leader bounds only its own queue.
 _FORWARDING_BYTES = 64 * 1024 * 1024
-# Between attempts while this node hears of no change: the other node may know of it first.
+# The pause between attempts if no leader change is seen here: the other node may learn of it first.
 _PAUSE_S = 0.02
-# Then the router looks for the leader again: the old one may have just died. Connecting continues meanwhile.
+# After this timeout the router looks up the leader again, in case it has died. Connecting continues
+# meanwhile.
 _CONNECT_S = 0.1
 # Certainly not applied, and a retry, perhaps on another node, may succeed within the deadline.
 _TRY_AGAIN = frozenset((Reason.NOT_LEADER, Reason.NO_LEADER, Reason.DROPPED, Reason.SHUTTING_DOWN))
@@ -48,7 +49,7 @@ class _Route(enum.Enum):
 
 
 class Router:
-    """Executes writes locally or forwards them to the leader; the services know it as WriteRouter."""
+    """Implements WriteRouter: executes writes locally, or forwards them to the leader."""
 
     def __init__(self, raft_group: RaftGroup, channels: Channels, write_timeout_s: float) -> None:
         self._write_timeout_s = write_timeout_s
@@ -108,7 +109,10 @@ class Router:
         return True
 
     async def _leader_channel(self, call: Call, timeout_s: float) -> ChannelLease | None:
-        """Lend a connected channel to the leader, to relay a stream; None if this node leads."""
+        """Lease a connected channel to the leader for relaying a stream.
+
+        Return None if this node is the leader.
+        """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + min(timeout_s, self._leader_wait_s)
         while True:

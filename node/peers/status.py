@@ -25,7 +25,7 @@ _FIGURES_S = 1.0  # how long a sample for the status page waits for a peer
 
 
 class StatusCollector:
-    """Collects the status of nodes; the Cluster service knows it as StatusSource."""
+    """Implements StatusSource: collects the status of this node and its peers."""
 
     def __init__(
         self,
@@ -35,7 +35,7 @@ class StatusCollector:
         client_address: str,
         describe_host: Callable[[service_pb2.NodeStatus], None] | None = None,
     ) -> None:
-        """`describe_host`: Host.describe; None leaves out the clock, the disk and the descriptors."""
+        """`describe_host` is Host.describe, or None to omit the host's statistics."""
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._encryption = raft_group.encryption
@@ -53,11 +53,11 @@ class StatusCollector:
 
     @property
     def sync_policy(self) -> str:
-        """The replicated policy, in the words of configuration files: always, interval or os."""
+        """The replicated sync policy: always, interval or os."""
         return entry_pb2.SyncPolicy.Name(self._machine.sync_policy).removeprefix("SYNC_").lower()
 
     async def gather(self, timeout_s: float | None) -> service_pb2.StatusResponse:
-        """Describe this node and every other that responds in time; None: this node alone."""
+        """Describe this node and every peer that responds within the timeout; with None, only this node."""
         nodes, levels = [self.own()], [self._machine.feature_level]
         if timeout_s is not None:
             asking = (self._ask(peer, timeout_s) for peer in self._consensus.peers.values())
@@ -142,7 +142,7 @@ class StatusCollector:
         return message
 
     async def figures_of_peers(self) -> dict[str, service_pb2.Figures]:
-        """Return the figures of every connected peer that responds in time, by node id."""
+        """Return the counters of every connected peer that responds in time, by node id."""
         request = service_pb2.StatusRequest(local=True, with_figures=True)
         return {node_id: status.figures for node_id, status in (await self._ask_connected(request)).items()}
 
@@ -195,7 +195,7 @@ class StatusCollector:
 
 
 def lag_of(peer: PeerState, last_index: int) -> int:
-    """Return how many entries a peer lacks; 0 if this node does not lead, since it cannot know."""
+    """Return a peer's replication lag in entries. Only the leader knows it; other nodes return 0."""
     return max(0, last_index - peer.match_index) if peer.state else 0
 
 

@@ -12,7 +12,7 @@ from bisect import bisect_left
 from dataclasses import dataclass
 from typing import Final
 
-SPREAD_MS: Final = 100  # of the offsets in a run: a result may be this late
+SPREAD_MS: Final = 100  # the spread of offsets within a run, and so the maximum error
 MAX_RUNS: Final = 8_192  # after ten years, merging still leaves fewer than half of them
 _AGE_PARTS: Final = 100  # a merged run covers at most 1% of its age
 
@@ -29,9 +29,13 @@ class _Run:
 
 
 class ApplyTimes:
-    """Stores apply times as runs of consecutive entries.
+    """Records when this process applied each entry, by its monotonic clock.
 
-    - A returned time is never earlier than the moment at which the entry was applied.
+    While the clocks are right, the log's time and the monotonic clock keep one offset, so one run describes
+    any number of entries. A new run begins when the offset changes: a clock has stepped, the log's time
+    stands still, or this node lags.
+
+    A returned time is never earlier than the moment at which the entry was applied.
     """
 
     def __init__(self) -> None:
@@ -45,7 +49,7 @@ class ApplyTimes:
     def add(self, raft_index: int, time_ms: int, now_ms: float) -> None:
         """Record that an entry with commands is applied now."""
         runs, offset_ms = self._runs, time_ms - now_ms
-        if runs and time_ms < runs[-1].time_ms:  # a rewind: these entries are read with another time now
+        if runs and time_ms < runs[-1].time_ms:  # a rewind has changed the times of these entries
             for each in runs:
                 each.offset_ms_min = -math.inf if each.time_ms > time_ms else each.offset_ms_min
         if runs and runs[-1].offset_ms_max - SPREAD_MS <= offset_ms <= runs[-1].offset_ms_min + SPREAD_MS:
@@ -61,7 +65,7 @@ class ApplyTimes:
             self._thin_out(now_ms)
 
     def applied_ms(self, raft_index: int, time_ms: int) -> float:
-        """Return when a recorded entry was applied. `time_ms` is the entry's time as it is read now."""
+        """Return when an entry was applied. `time_ms` is the entry's time, after any rewinds."""
         run = self._runs[bisect_left(self._runs, raft_index, key=lambda each: each.raft_index)]
         return min(time_ms - run.offset_ms_min, run.applied_ms)
 

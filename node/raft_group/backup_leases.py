@@ -1,4 +1,4 @@
-"""Leases by which running backups make the leader's cleaner postpone deleting the records that they copy.
+"""Leases that postpone the cleaner's deletions while a backup is running.
 
 Leases exist only in the leader's memory. A backup never relies on one: it checks that it received every
 record, and otherwise moves to a later snapshot.
@@ -38,14 +38,14 @@ class BackupLeases:
 
     @property
     def problems(self) -> list[str]:
-        """The reason for an alarm, if the cleaner has waited for long."""
+        """The reasons for an alarm, if backups have delayed the cleaner for too long."""
         is_long = self.is_held and self._now_s() > self._hold_began_s + HOLD_S_MAX
         return ["a backup has postponed retention and compaction for over an hour"] if is_long else []
 
     def renew(self, lease_id: int, *, has_progressed: bool = False) -> bool:
-        """Take or extend a lease.
+        """Acquire or renew a lease.
 
-        Return False if the cleaner has waited long enough, or there are too many.
+        Return False if the cleaner has waited too long, or there are too many leases.
         """
         now_s = self._now_s()
         for expired in [each for each, expiry_s in self._expiry_s.items() if expiry_s <= now_s]:

@@ -17,7 +17,7 @@ _PAUSE_S: Final = 1.0
 
 
 async def keep_catalogue_loaded(reader: Reader, offset_indexes: OffsetIndexSet) -> None:
-    """Run until cancelled."""
+    """Load new files into the catalogue until cancelled, so that no request has to wait for that."""
     archive, loaded = offset_indexes.archive, dict[int, ArchivedTopic]()
 
     def load_topic(topic_id: int) -> None:

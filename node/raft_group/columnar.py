@@ -1,4 +1,8 @@
-"""Translates Kafka batches for native readers that cannot decode them, such as those of release 0.1.0."""
+"""Converts stored batches for readers that need another form.
+
+Kafka batches are translated for native readers that cannot decode them, such as those of release 0.1.0.
+Merged batches are split for readers that need the original batches, or their append times.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ _RESPONSE_BYTES: Final = MIB  # a response takes no further batch above this
 _QUICK_BYTES: Final = 8 * 1024  # at most 1,200 records: 3 ms
 _PIECE_BYTES: Final = BATCH_BYTES_MAX // 2
 _FIELD_BYTES: Final = 32  # the most that a record or header takes in a BatchBody beside its content
-# Has a valid checksum and is no BatchBody: the reader raises UnreadableBatch, and can continue after it.
+# A placeholder with a valid checksum and an invalid body. The reader raises UnreadableBatch, and can skip it.
 _UNREADABLE: Final = b"\xff\xff"
 
 
@@ -37,7 +41,10 @@ def is_quick(batches: Sequence[_Batch]) -> bool:
 
 
 def as_columnar(batches: Sequence[_Batch], offset: int) -> tuple[list[_Batch], int]:
-    """Return columnar batches from the one with `offset` on, and where they stop early (0: they do not)."""
+    """Translate batches to the columnar format from `offset` on.
+
+    Also return the offset at which a size limit cut them off, or 0.
+    """
     translated: list[_Batch] = []
     size = 0
     for stored in batches:

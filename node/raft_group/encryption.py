@@ -19,17 +19,17 @@ class Encryption:
     def __init__(
         self, machine: LogMachine, keyring: Keyring = NO_KEYS, is_alone: Callable[[], bool] = lambda: True
     ) -> None:
-        """`is_alone`: whether this node is the only member."""
+        """`is_alone` returns whether this node is the only member."""
         self.keyring = keyring  # replaced when its source changes
-        # What FirstKey has found, while this node leads and the log names no key.
-        self.first_key_id: int | None = None  # 0: records stay plain for now; None: none may be appended
+        # Set by KeyService on the leader, while the log has no key yet.
+        self.first_key_id: int | None = None  # 0: records stay unencrypted for now; None: appends are refused
         self.why_not_first = ""  # why this node's first key cannot be used
         self._current_key = machine.current_key
         self._is_alone = is_alone
 
     @property
     def key_id(self) -> int:
-        """The key for new records; 0: none, or none yet."""
+        """The id of the key for new records; 0 if there is none."""
         return self._choice() or 0
 
     @property
@@ -43,7 +43,7 @@ class Encryption:
         return self.key_id not in (0, *self.keyring.ids)
 
     def hashes(self, record_keys: Iterable[bytes | None]) -> tuple[int, ...]:
-        """Return hashes for key guards, valid for `key_id`: propose them at once. Raises KeyMissing."""
+        """Return hashes for key guards. Propose them before `key_id` can change. Raises KeyMissing."""
         secret = self.keyring.hash_secret(self.key_id)
         return tuple(key_hash(each, secret) for each in record_keys)
 

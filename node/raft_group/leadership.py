@@ -21,17 +21,17 @@ _DEPENDS_ON_STATE: Final = frozenset(
 
 
 def depends_on_state(error: Exception) -> bool:
-    """Return True if the error means that this node's state lacks something."""
+    """Return whether the error says that something does not exist, which may be due to this node's lag."""
     return isinstance(error, Refusal) and error.refused.reason in _DEPENDS_ON_STATE
 
 
 def not_leader(consensus: Consensus) -> NotLeader:
-    """Return the error that names the leader, as far as this node knows it."""
+    """Return a NotLeader error with a hint at the current leader."""
     return NotLeader(consensus.leader_id, consensus.leader_client_address, consensus.term)
 
 
 class Leadership:
-    """A node's leadership before it reads its state. Create one, read the state, then call `confirm`."""
+    """Confirms leadership around a read of the state. Create it, read the state, then call `confirm`."""
 
     def __init__(self, consensus: Consensus) -> None:
         self._consensus = consensus

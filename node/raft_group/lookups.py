@@ -1,4 +1,4 @@
-"""Lookups of the append times and sizes of partitions."""
+"""Lookups of the append times and sizes of partitions, and preloading of the catalogue that they use."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ _APPEND_TIMES_KEPT = 1_024  # at most 8 MiB; queue expiry and group lag ask abou
 
 
 class Lookups:
-    """Serves lookups from the catalogue and the views.
+    """Serves lookups from the catalogue and the offset indexes.
 
-    It reads a body only for a time inside a merged batch.
+    It reads a batch body only to find a time inside a merged batch.
     """
 
     def __init__(self, reader: Reader, offset_indexes: OffsetIndexSet, executor: Executor) -> None:
@@ -70,7 +70,7 @@ class Lookups:
             offset = row.next_offset  # its later parts have lost their records
 
     async def append_time_ms(self, located: Located, offset: int, *, backwards: bool = False) -> int:
-        """Return the append time at an offset of a batch; only a bound if it is merged and cannot be read."""
+        """Return the append time of an offset. For an unreadable merged batch, the result is only a bound."""
         row = located[1]
         is_at_edge = offset >= row.next_offset - 1 if backwards else offset <= row.base_offset
         if row.encoding == ENCODING_MERGED and not (is_at_edge and row.count == row.span):
@@ -93,7 +93,7 @@ class Lookups:
         return times
 
     async def measure(self, place: TopicPartition) -> service_pb2.PartitionMeasure:
-        """Measure the stored part of a partition here. Raises Corrupt, NotHere, Refusal."""
+        """Measure the records of a partition that this node stores. Raises Corrupt, NotHere, Refusal."""
         await yield_now()  # callers measure many partitions in a row
         measure, edges = await self._reader.look_up(partial(self._measure, place))
         start, end = place.partition.start_offset, place.partition.next_offset

@@ -60,7 +60,7 @@ async def propose_one(
     solo: bool = False,
     owner: str = "",
 ) -> tuple[Committed, OperationResult]:
-    """Replicate a command of one operation. With `solo` it gets its own entry. `owner`: see Call.
+    """Replicate one operation and return its result. With `solo` it gets its own entry. `owner`: see Call.
 
     Raises Refusal if the state machine refuses it, raft.errors if replication fails.
     """
@@ -88,4 +88,4 @@ def results_of(result: object) -> tuple[OperationResult, ...]:
     if isinstance(result, Refused):
         raise Refusal.of(result)
     assert isinstance(result, tuple), f"the machine's results are tuples, not {result!r}"
-    return result  # consensus carries results without looking at them
+    return result  # consensus treats results as opaque

@@ -18,7 +18,7 @@ from quorumlog.node.raft_group.signal import Signal
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.consensus import Consensus
 
-logger = logging.getLogger("quorumlog.node.raft_group.read_fitness")  # operators filter by this name
+logger = logging.getLogger("quorumlog.node.raft_group.read_fitness")  # stable in log output
 
 LIMIT_S_MIN: Final = 1.5  # short election timeouts must not make a busy node stale
 INTERVAL_S: Final = 0.25
@@ -32,7 +32,7 @@ class ReadReadiness:
     """Measures this node's staleness. Without start(), as in an embedded log, the node is always current."""
 
     def __init__(self, consensus: Consensus, leader_wait_s: float) -> None:
-        """`leader_wait_s` is the time that an election may take, which makes no node stale."""
+        """`leader_wait_s` is how long an election may take. An election alone must not make a node stale."""
         self.is_stale = False
         self.on_stale: list[Callable[[], None]] = []
         self._consensus = consensus
@@ -45,7 +45,7 @@ class ReadReadiness:
         self._changed = Signal()
 
     def start(self) -> None:
-        """Start probing. The node has the usual time limit to catch up."""
+        """Start probing. The node has the normal staleness limit to catch up."""
         loop = asyncio.get_running_loop()
         self._current_at_s, self._is_starting = loop.time(), True
         self._tasks = [loop.create_task(self._probe_repeatedly()), loop.create_task(self._watch())]
@@ -77,7 +77,7 @@ class ReadReadiness:
 
     @property
     def why_unready(self) -> str:
-        """As `why_stale`, but a node that has just started must also catch up first."""
+        """Like `why_stale`, but a node that has just started must also catch up first."""
         return self.why_stale or ("the node has not caught up since it started" if self._is_starting else "")
 
     async def confirm(self, timeout_s: float) -> None:
@@ -116,9 +116,9 @@ class ReadReadiness:
             await asyncio.sleep(INTERVAL_S)
             self._probe_due.set()
             is_over_limit = self.staleness_s > self._limit_s
-            # Twice in a row: after a pause of this process, a probe gets its chance first.
+            # Check twice in a row, so that a probe can complete after this process was suspended.
             is_lagging = is_over_limit and was_over_limit
-            # A node that is about to block on its disk could not tell its readers later.
+            # A node that is about to block on its disk must warn its readers first.
             if (is_lagging or self._consensus.awaits_disk) and not self.is_stale:
                 self._become_stale()
             was_over_limit = is_over_limit

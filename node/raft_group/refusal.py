@@ -7,7 +7,7 @@ from quorumlog.proto.reason import Reason
 
 
 class Refusal(Exception):
-    """Raised for a request that the node refuses; `refused` says why, as the result of a command does."""
+    """Raised when the node rejects a request. `refused` has the reason and the message."""
 
     def __init__(self, reason: Reason, message: str, /, **metadata: object) -> None:
         super().__init__(message)
@@ -16,7 +16,7 @@ class Refusal(Exception):
 
     @classmethod
     def of(cls, refused: Refused) -> Refusal:
-        """Return the exception for a result."""
+        """Return the exception for a Refused result."""
         return cls(refused.reason, refused.message, **dict(refused.metadata))
 
 

@@ -13,7 +13,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.proto.token import BadToken, Token
 
 RAFT_GROUP: Final = 0  # the only one today
-# A reader of many writes merges their tokens, or names one for each topic that it cares about.
+# A reader merges the tokens of many writes, or sends one per topic.
 TOKENS_MAX: Final = 16
 
 

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TypeAlias
 
-# Does a waiter's work without waking it, and must not raise. False: the waiter has to be woken.
+# Does a waiter's work inline, and must not raise. It returns False if the waiter has to be woken.
 Serve: TypeAlias = Callable[[], bool]
 
 

@@ -44,7 +44,7 @@ class Stopwatch:
         return int(monotonic_ms() - self.apply_times.applied_ms(raft_index, time_ms))
 
     def since_time_ms(self, time_ms: int) -> int:
-        """Return the time since the log had that time; 0 if this node does not know the cluster's."""
+        """Return the time elapsed since a log time; 0 if this node does not know the cluster's clock."""
         return max(0, self._consensus.steady_time_ms - self._machine.clock_changes.after_steps_ms(time_ms))
 
     def _on_applied(self) -> None:

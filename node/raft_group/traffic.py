@@ -39,7 +39,7 @@ class Traffic:
         return self._by_id
 
     def of(self, topic_id: int) -> TopicTraffic:
-        """Return the counters of a topic; those of a deleted one are new, and not kept."""
+        """Return a topic's counters. For a deleted topic, return new ones that are not stored."""
         found = self._by_id.get(topic_id)
         if found is None:
             found = TopicTraffic()

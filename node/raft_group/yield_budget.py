@@ -55,7 +55,7 @@ class TimedYieldBudget:
 
 
 async def yield_now() -> None:
-    """Yield around a step that may take a whole slice, such as a lookup in an index."""
+    """Yield to the event loop. Use it around a step that may take a whole slice, such as an index lookup."""
     await asyncio.sleep(0)
 
 

@@ -28,7 +28,7 @@ from quorumlog.proto.reason import Reason
 # By RPC method and HTTP path. Anything that is not listed is denied.
 PERMISSIONS: Final[dict[str, Permission]] = {
     **{method.value: method.permission for method in Method},
-    # For probes by a container engine, with whatever certificate it has.
+    # For container health probes, with any certificate.
     "/grpc.health.v1.Health/Check": Permission(Scope.OPEN, nodes=True),
     "/grpc.health.v1.Health/Watch": Permission(Scope.OPEN, nodes=True),
     "/grpc.health.v1.Health/List": Permission(Scope.OPEN, nodes=True),
@@ -59,14 +59,14 @@ PERMISSIONS: Final[dict[str, Permission]] = {
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """An authenticated client or node, and when its authentication expires (seconds since 1970)."""
+    """An authenticated client or node, and when its credentials expire, in Unix seconds."""
 
     identity: Identity
     expires_s: float
 
 
 class Access:
-    """The permissions of one request; the services know it as Caller."""
+    """Implements Caller: the permissions of one request."""
 
     __slots__ = ("_grants", "_method", "_peer", "_permission", "_principal", "_via", "identity")
 
@@ -97,7 +97,7 @@ class Access:
             if not permission.nodes:
                 self.deny("a node may call this method only on behalf of a client")
         elif permission.nodes and not self._grants.are_known:
-            pass  # a cluster that has lost its majority must still say so
+            pass  # status must be available even when the cluster has lost quorum
         elif not self._has_grant(permission):
             roles = " or ".join(sorted(permission.roles))
             where = " for all topics" if permission.scope is Scope.CLUSTER else ""
@@ -181,7 +181,7 @@ class Access:
         raise Refusal(Reason.PERMISSION_DENIED, problem, client=self.identity.name)
 
     def _log_object(self, name: str) -> None:
-        """Name the topic or group of an audited call: `admit` runs before the request is parsed."""
+        """Audit the topic or group of a call, which is not yet parsed when `admit` runs."""
         if self._permission is not None and self._permission.is_audited:
             self._log("requested", name=name)
 

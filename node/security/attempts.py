@@ -20,15 +20,21 @@ class Limit(NamedTuple):
     pause_s: float
 
 
-OF_USER: Final = Limit(20, 1.0)  # from one address
-OF_ADDRESS: Final = Limit(100, 0.1)  # wider: one program with an old password must not block its neighbours
+OF_USER: Final = Limit(20, 1.0)  # per user and address
+# Higher, so that one program with an old password does not block others on its host.
+OF_ADDRESS: Final = Limit(100, 0.1)
 
 
 class LoginRateLimiter:
-    """An attempt counts as a failure until it succeeds, so parallel guesses gain nothing."""
+    """Limits how fast passwords can be guessed.
+
+    Limits are per source address, because a limit per user alone would let anyone lock that user out. An
+    attempt counts as a failure until it succeeds, so parallel guesses gain nothing.
+    """
 
     def __init__(self) -> None:
-        self._forgiven_s: OrderedDict[str, float] = OrderedDict()  # when all failures are; oldest use first
+        # When each key's failures expire; least recently used first.
+        self._forgiven_s: OrderedDict[str, float] = OrderedDict()
 
     def begin(self, peer: str, user: str, now_s: float) -> bool:
         """Count an attempt. Return False if there were too many, and this one is not allowed."""
@@ -46,7 +52,7 @@ class LoginRateLimiter:
         return True
 
     def succeeded(self, peer: str, user: str) -> None:
-        """Take back one attempt; earlier failures still count."""
+        """Refund one attempt. Earlier failures still count."""
         for key, limit in _limits(peer, user).items():
             if key in self._forgiven_s:
                 self._forgiven_s[key] -= limit.pause_s
@@ -58,7 +64,7 @@ def _limits(peer: str, user: str) -> dict[str, Limit]:
 
 
 def _source(peer: str) -> str:
-    """Return the host of "ipv4:10.0.0.1:5000". One IPv6 machine usually has a whole /64."""
+    """Return the host of "ipv4:10.0.0.1:5000". For IPv6 return the /64, which one machine usually owns."""
     host = unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")
     try:
         address = ipaddress.IPv6Address(host)

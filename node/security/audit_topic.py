@@ -55,7 +55,7 @@ class AuditorCall:
         return MIB
 
     async def reserve(self, size: int) -> None:
-        """See Call: the response is not sent anywhere."""
+        """Do nothing, because the response is not sent anywhere."""
 
 
 class AuditTopic(logging.Handler):
@@ -73,25 +73,25 @@ class AuditTopic(logging.Handler):
         self._kept_bytes = kept_bytes
         self._raft_group = raft_group
         self._produce = produce
-        self._waiting: list[tuple[bool, Record]] = []  # with whether it is a denial
-        self._counts: Counter[bool] = Counter()  # of those that wait, by the same
+        self._waiting: list[tuple[bool, Record]] = []  # each event, and whether it is a denial
+        self._counts: Counter[bool] = Counter()  # buffered events, by whether they are denials
         self._dropped = 0
         self._has_warned = False  # that a user topic has the name
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Collect events from now on."""
+        """Start collecting events."""
         audit.add_handler(self)
 
     async def serve(self) -> None:
-        """Write them from now on."""
+        """Start writing events."""
         self._task = asyncio.create_task(self._run())
 
     def drain(self) -> None:
-        """Keep running: calls still arrive."""
+        """Do nothing, because calls still arrive."""
 
     async def stop(self, grace_s: float) -> None:
-        """Write the last events, if the cluster accepts them at once."""
+        """Write the remaining events, if the cluster accepts them immediately."""
         logging.getLogger(audit.NAME).removeHandler(self)
         if self._task is not None:
             self._task.cancel()

@@ -13,11 +13,11 @@ from quorumlog.node.security.tls import identity_of
 from quorumlog.proto.identity import BadIdentity
 from quorumlog.proto.reason import Reason
 
-_PARSED_MAX = 1024  # one per connected client, and some of the past
+_PARSED_MAX = 1024  # one per connected client, plus some recent ones
 
 
 class CertificateParser:
-    """Parses client certificates, each only once."""
+    """Parses client certificates, and caches their identities."""
 
     def __init__(self, cluster: str) -> None:
         self._cluster = cluster

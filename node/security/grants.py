@@ -42,8 +42,9 @@ class Grants:
         self._stamp: tuple[int, int, int] | None = None
         self._looked_s = time.monotonic()
         self._raft_group: RaftGroup | None = None
-        self._knows_log = True  # False: grants may be missing that were made before this node has started
-        self._agreed: tuple[object, object, GrantTable] = (), (), GrantTable()  # grants, roles, their table
+        self._knows_log = True  # False while grants from before this node's start may be unapplied
+        # The replicated grants and roles, and the table built from them.
+        self._agreed: tuple[object, object, GrantTable] = (), (), GrantTable()
         if file is not None:
             try:
                 self._stamp, self._table = _stamp(file), load(file)
@@ -84,7 +85,7 @@ class Grants:
         return self._raft_group.machine.access.users.get(name)
 
     def users_secret(self) -> bytes:
-        """Return a secret that all nodes share, and that rarely changes: a key of the oldest password."""
+        """Return a secret that all nodes share and that rarely changes: a key of the oldest verifier."""
         users = self._raft_group.machine.access.users.values() if self._raft_group is not None else ()
         oldest = min(users, key=lambda user: user.version, default=None)
         return oldest.verifiers[0].server_key if oldest is not None else b""

@@ -13,7 +13,7 @@ from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.keyring import BadKeys
 
-logger = logging.getLogger("quorumlog.node.security.key_watch")  # operators filter by this name
+logger = logging.getLogger("quorumlog.node.security.key_watch")  # stable in log output
 
 LOOK_S: Final = 1.0
 _TIMEOUT_S: Final = 3.0
@@ -23,10 +23,7 @@ ROTATE_AT: Final = 1 << 30
 
 
 class KeyMonitor:
-    """Watches the key source and the cluster's key.
-
-    A node without keys has one too: the cluster may use a key.
-    """
+    """Watches the key source and the cluster's current key, even on a node that has no keys."""
 
     def __init__(self, raft_group: RaftGroup, statuses: StatusSource, source: KeySource | None) -> None:
         self._raft_group = raft_group
@@ -37,7 +34,7 @@ class KeyMonitor:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Begin to watch."""
+        """Start watching."""
         self._tasks.append(asyncio.create_task(self._watch_cluster()))
         if self._source is not None:
             self._tasks.append(asyncio.create_task(self._watch_source(self._source)))
@@ -62,7 +59,7 @@ class KeyMonitor:
     async def _watch_cluster(self) -> None:
         while True:
             self._consensus.catch_up()
-            if self._raft_group.is_current:  # a replay passes keys that were retired long ago
+            if self._raft_group.is_current:  # a replay passes through keys that were retired long ago
                 try:
                     await self._look()
                 except RaftError as error:

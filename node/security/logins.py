@@ -50,7 +50,7 @@ class _Login(NamedTuple):
 
 
 class Challenge(NamedTuple):
-    """A SCRAM exchange between its two steps. An unknown user gets a verifier that no proof matches."""
+    """A SCRAM exchange in progress. An unknown user gets a verifier that no proof matches."""
 
     user: entry_pb2.User | None
     verifier: entry_pb2.ScramVerifier
@@ -69,7 +69,7 @@ class Logins:
         self._waiting: set[asyncio.Task[Principal | None]] = set()
 
     async def authenticate(self, authorization: str, peer: str) -> Principal:
-        """Return the user. Raises Refusal (UNAUTHENTICATED, BUSY, NOT_CAUGHT_UP)."""
+        """Authenticate a user by password or token. Raises Refusal (UNAUTHENTICATED, BUSY, NOT_CAUGHT_UP)."""
         fingerprint = hashlib.blake2s(authorization.encode(errors="replace"), key=self._key).digest()
         login = self._by_peer.pop(peer, None)
         if login is None or login.fingerprint != fingerprint or not self._still_counts(login):
@@ -116,7 +116,10 @@ class Logins:
         return user is not None and user.version == principal.identity.user_version
 
     def _begin(self, authorization: str, peer: str) -> asyncio.Task[Principal | None]:
-        """Audit only attempts within the limits: unauthenticated clients must not flush the audit log."""
+        """Count an attempt.
+
+        Only those within the limits are audited, so that clients cannot flood the audit log.
+        """
         credentials = credentials_in(authorization)
         if credentials is None:
             if self._attempts.begin(peer, "", self._clock()):

@@ -1,8 +1,8 @@
-"""A node's certificate: for the peer port, for the client port, and for the calls that it forwards.
+"""TLS: the node's own certificate, and the identities in client certificates.
 
-All three files are checked periodically. A replaced certificate serves every new connection, and open
-connections are kept. Files that do not match, because only one has been replaced so far, are logged and
-otherwise ignored.
+The node's certificate serves the peer port, the client port and forwarded calls. Its three files are checked
+periodically. A replaced certificate is used for new connections, and open connections are kept. Files that do
+not match, because only one has been replaced so far, are logged and otherwise ignored.
 """
 
 from __future__ import annotations
@@ -35,25 +35,25 @@ _Stamp = tuple[tuple[int, int, int], ...]  # changes when a file is replaced
 
 
 class InvalidCertificate(Exception):
-    """The files are not valid for a node of this name."""
+    """The certificate files are not valid for this node."""
 
 
 @dataclass(frozen=True, slots=True)
 class TlsContexts:
-    """The files as they were at one moment."""
+    """The SSL contexts built from one version of the certificate files."""
 
     generation: int  # grows with every change
     certificate: bytes
     key: bytes
     authority: bytes
-    expires_s: float  # of the certificate, since 1970
+    expires_s: float  # the certificate's expiry, in Unix seconds
     accepting: ssl.SSLContext
     dialling: ssl.SSLContext
-    serving: ssl.SSLContext  # HTTP: as accepting, but clients may come without a certificate
+    serving: ssl.SSLContext  # like `accepting`, but a client certificate is optional
 
 
 class Certificates:
-    """The files of one node. Called from the event loop and from gRPC's threads."""
+    """Loads and reloads a node's certificate files. Called from the event loop and from gRPC's threads."""
 
     def __init__(self, files: TlsConfig, cluster: str, node_id: str) -> None:
         """Raises ConfigError if the files cannot be used."""
@@ -154,7 +154,7 @@ class Certificates:
 
     def _context(self, protocol: int) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)
-        context.minimum_version = ssl.TLSVersion.TLSv1_3  # both sides are ours
+        context.minimum_version = ssl.TLSVersion.TLSv1_3  # both sides are quorumlog nodes
         context.verify_mode = ssl.CERT_REQUIRED
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the authority may be an intermediate
         context.load_cert_chain(self._files.certificate, self._files.key)

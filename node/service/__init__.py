@@ -1,1 +1,1 @@
-"""The services of a node, without a transport."""
+"""The node's request handlers, which are independent of the transport."""

@@ -95,7 +95,7 @@ class AccessService:
 
     @handles(Method.DESCRIBE_ACCESS)
     async def describe(self, raw: bytes, call: Call) -> bytes:
-        """List all grants, named roles and users in the log, as this node has them."""
+        """List all replicated grants, named roles and users, from this node's state."""
         request = parse(pb.DescribeAccessRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)

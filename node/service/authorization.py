@@ -80,7 +80,7 @@ async def require_job_topics(
 
 
 def is_restricted_in(caller: Caller, topic: Topic) -> bool:
-    """Return True if the topic has delayed jobs, and the caller may not have access to all of them."""
+    """Return whether the topic holds delayed jobs, some of which the caller may not access."""
     return topic.name.startswith(PREFIX) and queue_id_of(topic) is not None and not caller.sees("*")
 
 
@@ -123,7 +123,7 @@ def sees_topic(caller: Caller, topic: str) -> bool:
 
 
 def sees_all_topics(caller: Caller) -> bool:
-    """Return True if the caller may know of every topic, and so of sums over all of them."""
+    """Return whether the caller may see every topic, and therefore totals over all topics."""
     grants = caller.grants_of(caller.identity.name if caller.identity is not None else "")
     return grants is None or any(grant.roles and grant.topics is None for grant in grants)
 
@@ -145,7 +145,10 @@ def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
 
 @contextmanager
 def hiding_names(asked_for: str) -> Iterator[None]:
-    """Omit names from a denial if the request has only ids; enumerating ids would reveal all names."""
+    """Remove names from a denial if the request has only ids.
+
+    Otherwise enumerating ids would reveal all names.
+    """
     try:
         yield
     except Refusal as refusal:

@@ -1,7 +1,7 @@
-"""Call: a request in flight, as handlers see it. They do not know which listener received it.
+"""The interfaces between listeners and request handlers.
 
-A handler gets the bytes of the request and a Call. It returns the bytes of the response, or writes responses
-to the stream, or raises. See runner.py for what happens around it.
+A handler gets the request's bytes and a Call, and does not know which listener received them. It returns the
+response's bytes, writes responses to the stream, or raises. runner.py has the steps around it.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ class Caller(Protocol):
         """Raise Refusal (PERMISSION_DENIED, UNAUTHENTICATED) unless the request may access the topic now."""
 
     def sees(self, topic: str) -> bool:
-        """Return True if the caller may know of the topic."""
+        """Return whether the caller may see the topic."""
 
     def require_group(self, group: str) -> None:
         """Raise Refusal (PERMISSION_DENIED, UNAUTHENTICATED) unless the request may access the group."""
 
     def sees_group(self, group: str) -> bool:
-        """Return True if the caller may know of the group."""
+        """Return whether the caller may see the group."""
 
     def require_producer(self, name: str) -> bool:
         """Return whether the caller may open a producer name that another client opened first.
@@ -54,7 +54,7 @@ class Caller(Protocol):
         """Return the grants of a client, by its name; None: this node does not identify callers."""
 
     def grants_in_file(self) -> Sequence[Grant] | None:
-        """Return those of the caller's grants that this node's table has; None: there is no table."""
+        """Return the caller's grants in this node's grants file, or None if there is no such file."""
 
     def check_fresh(self) -> None:
         """Raise Refusal if the certificate or token has expired, or the password has changed."""
@@ -63,7 +63,7 @@ class Caller(Protocol):
         """Raise Refusal unless the caller may call the method, regardless of its arguments."""
 
     def calling(self, method: str) -> Caller:
-        """Return this caller as authorized for another method, whose work this request performs."""
+        """Return this caller with its permissions for another method, whose work this request performs."""
 
 
 class CallerGone(asyncio.CancelledError):
@@ -71,7 +71,7 @@ class CallerGone(asyncio.CancelledError):
 
 
 class Anyone:
-    """The caller at a node that does not identify callers: it may do everything."""
+    """The caller on a node without authentication. It may do everything."""
 
     identity: Final = None
 
@@ -118,7 +118,7 @@ class Call(Protocol):
 
     @property
     def owner(self) -> str:
-        """The key for fair scheduling of writers: a name from a certificate, or a connection."""
+        """The key for fair scheduling of writers: the certificate's name, or else the connection."""
 
     @property
     def may_forward(self) -> bool:
@@ -128,7 +128,7 @@ class Call(Protocol):
         """Return how long the work may take: until the caller's deadline, at most `default_s`."""
 
     def share(self) -> int:
-        """Return how many bytes the next response should have at most."""
+        """Return the size limit for the next response, in bytes."""
 
     async def reserve(self, size: int) -> None:
         """Wait for buffer space for the next response, of this size. Raises Refusal (BUSY)."""
@@ -138,7 +138,7 @@ class StreamCall(Call, Protocol):
     """A call with a stream of responses, and of requests if the method has one."""
 
     async def accept(self) -> None:
-        """Tell the caller that the stream is accepted, since the first response may take long."""
+        """Acknowledge the stream to the caller, since the first response may take a long time."""
 
     async def read(self) -> bytes | None:
         """Return the next request, None after the last one."""
@@ -147,13 +147,17 @@ class StreamCall(Call, Protocol):
         """Send a response, and wait for buffer space for the next. Raises Refusal (SLOW_READER)."""
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """Offer requests to `take` first while `read` waits; True consumes one. Optional for transports."""
+        """Pass arriving requests directly to `take`, which returns True to consume one.
+
+        Transports may ignore it.
+        """
 
     def try_write(self, message: bytes) -> bool:
-        """Send a response if that needs no wait and raises nothing. False: use `write`."""
+        """Send a response if that neither blocks nor raises. Return False if `write` is needed instead."""
 
 
-# Takes the request (empty if requests are streamed) and a Call; for a stream, a StreamCall and returns None.
+# Takes the request (empty if requests are streamed) and a Call. A stream's handler gets a StreamCall and
+# returns None.
 Handler: TypeAlias = Callable[[bytes, Any], Awaitable[bytes | None]]
 # Performs a write on the leader within the given seconds, and returns the response.
 Apply: TypeAlias = Callable[[float], Awaitable[bytes]]
@@ -173,7 +177,7 @@ class WriteRouter(Protocol):
         """
 
     async def relay(self, method: str, call: StreamCall, connect_s: float) -> bool:
-        """Connect a stream with the leader until it ends; return False at once if this node leads."""
+        """Relay a stream to the leader until it ends. Return False immediately if this node is the leader."""
 
 
 def handles(method: Method) -> Callable[[_Function], _Function]:
@@ -187,7 +191,7 @@ def handles(method: Method) -> Callable[[_Function], _Function]:
 
 
 def handlers_of(*services: object) -> dict[Method, Handler]:
-    """Return the marked functions of the services, bound."""
+    """Return the bound methods of the services that are marked with `handles`."""
     return {
         function.handles: getattr(service, name)
         for service in services
@@ -202,12 +206,12 @@ def without_margin(remaining_s: float) -> float:
 
 
 def deadline_of(call: Call, default_s: float) -> Deadline:
-    """Return the moment by which the work must end: see Call.time_left_s."""
+    """Return the call's deadline. See Call.time_left_s."""
     return Deadline.after(call.time_left_s(default_s), asyncio.get_running_loop().time)
 
 
 def parse(kind: type[_Request], raw: bytes) -> _Request:
-    """Return the request. Raises Refusal if the bytes are not one."""
+    """Parse a request. Raises Refusal if it is malformed."""
     try:
         return kind.FromString(raw)
     except DecodeError as error:

@@ -14,7 +14,7 @@ from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.raft.base.alarms import Alarm
 
-logger = logging.getLogger("quorumlog.node.service.capacity_watch")  # operators filter by this name
+logger = logging.getLogger("quorumlog.node.service.capacity_watch")  # stable in log output
 
 CHECK_S: Final = 0.5
 _LOG_S: Final = 60.0  # between two lines about one table

@@ -23,11 +23,11 @@ from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.proposal import Committed, Proposal
 
-logger = logging.getLogger("quorumlog.node.service.clock_watch")  # operators filter by this name
+logger = logging.getLogger("quorumlog.node.service.clock_watch")  # stable in log output
 
 LOOK_S: Final = 0.5
 STEP_MS_MIN: Final = 2_000  # clocks that agree may differ by a second in either direction
-AHEAD_MS_MAX: Final = 60_000  # a smaller lead ends before anyone could react
+AHEAD_MS_MAX: Final = 60_000  # a smaller difference disappears before anyone could react
 
 
 class ClockMonitor:
@@ -39,14 +39,17 @@ class ClockMonitor:
         self._stopwatch = raft_group.stopwatch
 
     def lead(self) -> Coroutine[Any, Any, None]:
-        """See Duty. The offset is read now, before this leader's first entry is applied."""
+        """Monitor the clock. The offset is read now, before this leader's first entry is applied."""
         return self._watch(self._stopwatch.apply_times.offset_ms)
 
     def resign(self) -> None:
         self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
 
     async def _watch(self, offset_ms: float) -> None:
-        """`offset_ms`: the log's time less the monotonic time, under the previous leader."""
+        """Check the clock periodically.
+
+        `offset_ms` is log time minus monotonic time under the previous leader.
+        """
         while True:
             if now_ms := self._consensus.cluster_time_ms:
                 ahead_ms = self._machine.time_ms - now_ms
@@ -58,7 +61,7 @@ class ClockMonitor:
             await asyncio.sleep(LOOK_S if self._consensus.is_leader else LOOK_S / 10)
 
     async def _record(self, step_ms: int) -> bool:
-        """Record a step if the feature level allows it. False: try again."""
+        """Record a clock step if the feature level allows it. Return False if it has to be retried."""
         if self._machine.feature_level >= CLOCK_LEVEL:
             try:
                 await self._consensus.propose(_proposal(entry_pb2.EntryHeader(step_ms=step_ms)), PROPOSAL_S)

@@ -35,7 +35,7 @@ _TRANSFER_S = 2.0
 _TRANSFER_S_MAX = 30.0
 _NODE_ID_LENGTH_MAX = 64
 _NEWCOMER_S = 5.0  # for a node that is to be added to begin listening
-_SESSION_S = 10.0  # and to send Hello to the leader; callers retry meanwhile
+_SESSION_S = 10.0  # and to connect to the leader; callers retry meanwhile
 
 
 class FigureService:
@@ -46,7 +46,7 @@ class FigureService:
         self._queues = queues
 
     def fill(self, figures: service_pb2.Figures, caller: Caller) -> None:
-        """Add them, unless the caller is known to be a client: it may lack grants for some topics."""
+        """Add the counters to a response, unless the caller is a client, which may not see all topics."""
         if caller.identity is not None and not caller.identity.is_node:
             return
         for topic_id, traffic in self._raft_group.reader.traffic.by_id.items():
@@ -59,10 +59,10 @@ class FigureService:
 
 
 class StatusSource(Protocol):
-    """Knows the status of the nodes. See node/peers/status.py."""
+    """Provides the status of the nodes. node/peers/status.py implements it."""
 
     async def gather(self, timeout_s: float | None) -> service_pb2.StatusResponse:
-        """Describe this node and every other that responds in time; None: this node alone."""
+        """Describe this node and every peer that responds within the timeout; with None, only this node."""
 
 
 class ClusterService:
@@ -103,7 +103,7 @@ class ClusterService:
 
     @handles(Method.ADD_MEMBER)
     async def add_member(self, raw: bytes, call: Call) -> bytes:
-        """Add a node; return when it is a full member."""
+        """Add a node, and wait until it is a voter."""
         request = parse(service_pb2.AddMemberRequest, raw)
         audit_request(call.caller, request)
         node_id, address = _checked(request)
@@ -135,7 +135,7 @@ class ClusterService:
         return await self._router.submit(Method.ADD_MEMBER, raw, call, apply, timeout_s)
 
     def _never_connected(self, node_id: str) -> bool:
-        """Return True if the node that was added last is late, and never had a session with this leader."""
+        """Return whether the most recently added node has failed to connect to this leader in time."""
         added, term, added_s = self._newcomer
         peer = self._consensus.peers.get(node_id)
         is_late = (added, term) == (
@@ -184,10 +184,10 @@ class ClusterService:
         return {node.node_id: node.peer_address for node in nodes if node.reachable}
 
     async def _why_moved(self, stopping: str, left_s: float) -> str:
-        """Return which other voter has left its replicated address; empty: none has.
+        """Describe a voter whose address differs from its replicated one; empty if there is none.
 
-        It still takes part by dialling the others, but two such nodes may not find each other. Another
-        spelling of a working address is harmless.
+        Such a node still participates by dialling the others, but two of them may not find each other.
+        Another spelling of a working address is harmless.
         """
         if self._probe_address is None:
             return ""
@@ -240,7 +240,7 @@ class ClusterService:
         return await self._router.submit(Method.CHECK_STOP, raw, call, apply)
 
     async def _check_known(self, node_id: str, left_s: float) -> None:
-        """Raise Refusal if no member has this name, as far as changes are committed.
+        """Raise Refusal if no committed member has this name.
 
         Otherwise a mistyped name would get a normal response. The router confirms the refusal first.
         """

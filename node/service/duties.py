@@ -11,17 +11,17 @@ from quorumlog.raft.consensus import Consensus
 
 
 class LeaderTask(Protocol):
-    """A background task of the leader."""
+    """A background task that runs only while this node is the leader."""
 
     def lead(self) -> Coroutine[Any, Any, None]:
-        """Return the work of one term. It is cancelled when the term ends."""
+        """Return the coroutine for one term. It is cancelled when the term ends."""
 
     def resign(self) -> None:
-        """Forget the state of the last term, if any. Called at once, before a cancelled task unwinds."""
+        """Discard the last term's state, if any. Called immediately, before the cancelled task unwinds."""
 
 
 class LeaderTasks:
-    """Starts and cancels duties in the given order. A TaskGroup would make simulated runs unrepeatable."""
+    """Starts and cancels the leader's tasks in order. A TaskGroup would make simulated runs unrepeatable."""
 
     def __init__(self, consensus: Consensus, *leader_tasks: LeaderTask) -> None:
         self._leader_tasks = leader_tasks
@@ -29,7 +29,7 @@ class LeaderTasks:
         consensus.on_role.append(self._on_role)
 
     def stop(self) -> None:
-        """End the work of this term."""
+        """Cancel the tasks of the current term."""
         for task in self._tasks:
             task.cancel()
         self._tasks = []

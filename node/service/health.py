@@ -2,9 +2,9 @@
 
     ""                 serves reads
     quorumlog.v1.Log   the same
-    voter              its votes and copies count; `cluster status` says why they do not (a new directory)
+    voter              is a voter; if it is not, `cluster status` says why
     intact             none of its files is corrupt (the node quarantines those and serves the rest)
-    leader             leads: it need not forward writes
+    leader             is the leader, and so does not forward writes
 
 Only the last depends on a majority, because restarting a node whose peers are down does not help.
 """
@@ -27,7 +27,7 @@ def _is_intact(consensus: Consensus) -> bool:
     return not any(alarm.startswith(Alarm.DAMAGE) for alarm in consensus.alarms)
 
 
-# Reads depend on nothing but the start and the stop of the node.
+# The status of reads changes only when the node starts and stops.
 ABILITIES: Final[Mapping[str, Callable[[Consensus], bool]]] = {
     LEADER: lambda consensus: consensus.is_leader,
     VOTER: lambda consensus: consensus.why_not_voting is None,

@@ -28,7 +28,7 @@ from quorumlog.raft.base.errors import RaftError
 logger = logging.getLogger(__name__)
 
 _PAUSE_S: Final = 0.25  # between two checks
-_TIMEOUT_S: Final = 1.0  # a new leader's first records wait so long for a member that hangs
+_TIMEOUT_S: Final = 1.0  # how long a new leader's first writes wait for an unresponsive member
 
 
 class KeyService:
@@ -65,7 +65,7 @@ class KeyService:
         self._note(None)
 
     async def lead(self) -> None:
-        """See Duty: choose the first key, unless the log names one."""
+        """Choose the first encryption key, unless the log already has one."""
         if not self._encryption.keyring.ids:
             return
         consensus = self._raft_group.consensus

@@ -51,7 +51,7 @@ class SegmentChecksums:
 
     @handles(Method.SUM_SEGMENTS)
     async def sum_segments(self, raw: bytes, call: StreamCall) -> None:
-        """Write a SegmentSum for every sealed and applied segment, oldest first, and for a part of one."""
+        """Stream a SegmentSum for each sealed and applied segment, oldest first, and for a partial one."""
         request = parse(service_pb2.SumSegmentsRequest, raw)
         asked = request.bytes_per_second or _BYTES_PER_S
         rate = min(max(asked, _BYTES_PER_S_MIN), _BYTES_PER_S_MAX)
@@ -130,7 +130,7 @@ async def _sum(log: Log, base: int, last_index: int, rate: int) -> service_pb2.S
 
 
 async def _sum_part(log: Log, base: int, last_index: int, rate: int) -> service_pb2.SegmentSum | None:
-    """Return the checksums of a segment's entries up to one; None if they were dropped meanwhile."""
+    """Return the checksums of a segment up to an entry, or None if it was deleted meanwhile."""
     answer = service_pb2.SegmentSum(base=base, last_index=last_index)
     index = base
     while index <= last_index:
@@ -146,7 +146,7 @@ async def _sum_part(log: Log, base: int, last_index: int, rate: int) -> service_
 
 
 def _add_entries(answer: service_pb2.SegmentSum, log: Log, index: int) -> int:
-    """Add some entries from `index` on; return the index after them. Raises Corrupt or OutOfLog."""
+    """Checksum some entries from `index` on, and return the next index. Raises Corrupt or OutOfLog."""
     raw, count = log.read_raw(index, _STEP_COST)
     end = 0
     for _ in range(min(count, answer.last_index + 1 - index)):
@@ -194,12 +194,12 @@ class DiagnosisService:
     """Collects diagnostics for `quorumlog debug bundle`."""
 
     def __init__(self, data: Path) -> None:
-        """`data`: the node's directory."""
+        """`data` is the node's data directory."""
         self._data = data
 
     @handles(Method.DIAGNOSE)
     async def describe(self, raw: bytes, _call: Call) -> bytes:
-        """Return the last lines of this process's log, its files, and what it runs on."""
+        """Return the process's recent log lines, its files, and details of its host."""
         parse(service_pb2.DiagnoseRequest, raw)
         return service_pb2.DiagnoseResponse(
             log=map(_printable, list(recent)),

@@ -17,7 +17,7 @@ _READ_BYTES: Final = 1 << 20
 
 
 async def offsets_to_redact(reader: Reader, place: TopicPartition, offset: int) -> list[int]:
-    """Return the offset and, in a compacted topic, those of all earlier records with its key.
+    """Return the offsets to redact: this one and, in a compacted topic, all earlier ones with the same key.
 
     Otherwise the previous value would become the key's newest again. Raises Refusal, Corrupt.
     """

@@ -1,4 +1,4 @@
-"""The one table from an exception to the reason that the caller gets.
+"""Maps every exception to the error that the caller gets.
 
 exception of any layer  ->  Refused (reason, message, metadata)  ->  a listener's status
 result of a command     ->  Refused                              ->  Failure in a ProduceResponse
@@ -44,7 +44,10 @@ _REASONS: Final[tuple[tuple[type[Exception], Reason], ...]] = (
 
 
 def refused_for(error: Exception) -> Refused:
-    """Return why the request failed. An exception that the table lacks is a bug: logged, INTERNAL."""
+    """Return the refusal for an exception.
+
+    An unlisted exception is a bug: it is logged and becomes INTERNAL.
+    """
     if isinstance(error, Refusal):
         return error.refused
     if isinstance(error, raft_errors.NotLeader):

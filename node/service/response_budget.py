@@ -54,7 +54,7 @@ class ResponseSlot:
         return self._peer() if self._peer is not None else ""
 
     def sent_to(self, peer: Callable[[], str]) -> None:
-        """Note the connection that holds the response from now on."""
+        """Record the connection that the response was sent to."""
         self._peer = peer
 
     def release(self, _: object = None) -> None:
@@ -64,10 +64,10 @@ class ResponseSlot:
 
 
 class ResponseBudget:
-    """The responses of one node. Used on the event loop."""
+    """Accounts for the unsent responses of one node. Used only on the event loop."""
 
     def __init__(self, write_timeout_s: float, disconnect: Callable[[str], None]) -> None:
-        """`disconnect` ends the connection of a peer, such as ipv4:127.0.0.1:50000; called in a thread."""
+        """`disconnect` closes the connection of a peer such as ipv4:127.0.0.1:50000, in a thread."""
         self.write_timeout_s = write_timeout_s
         self.held_bytes = 0
         self._disconnect = disconnect
@@ -75,7 +75,7 @@ class ResponseBudget:
         self._released = Signal()
 
     def share(self) -> int:
-        """Return how large another response should be at most."""
+        """Return the size limit for the next response."""
         return max(SHARE_BYTES_MIN, int((BYTES - self.held_bytes) * _SHARE))
 
     async def reserve(self, size: int) -> ResponseSlot:
@@ -101,7 +101,7 @@ class ResponseBudget:
             await self._released.wait(self._released.count, _LOOK_AGAIN_S)
 
     def hold(self, size: int) -> ResponseSlot:
-        """Count a response that exists already."""
+        """Account for a response that is already built, without waiting."""
         slot = ResponseSlot(self, size, asyncio.get_running_loop().time())
         self._slots[slot] = None
         self.held_bytes += size
@@ -137,6 +137,6 @@ class ResponseBudget:
             if slot.since_s <= before_s and not slot.is_cut and slot.peer:
                 slot.is_cut = True
                 logger.warning("disconnecting %s: it is not reading its responses", slot.peer)
-                # Looking through all descriptors takes milliseconds: not on the loop.
+                # Searching all descriptors takes milliseconds, so it runs in a thread.
                 asyncio.get_running_loop().run_in_executor(None, self._disconnect, slot.peer)
                 return

@@ -31,10 +31,10 @@ class ListenerCall(Call, Protocol):
         """End the call successfully; `response` is None for a stream."""
 
     async def refuse(self, refused: Refused) -> None:
-        """End the call with an error, which may mean to raise it."""
+        """End the call with an error. Some transports raise it."""
 
     def close(self) -> None:
-        """Release what the call holds. Follows `admit`, however the call ends."""
+        """Release the call's resources. It always follows `admit`, however the call ends."""
 
 
 class CallMetrics:

@@ -1,4 +1,4 @@
-"""Services: builds the request handlers and background tasks of a node."""
+"""Builds a node's request handlers, and runs the leader's background tasks."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Services:
         probe_address: Callable[[str, float], Awaitable[str]] | None = None,
         to_member: Callable[[Method, Handler], Handler] | None = None,
     ) -> None:
-        """`probe_address`: see ClusterService. `to_member`: see MemberRelay.routed."""
+        """For `probe_address` see ClusterService; for `to_member` see MemberRelay.routed."""
         self.throttle = throttle = Throttle(raft_group.machine)
         self.produce = ProduceService(raft_group, router, config.limits, throttle)
         self.group_manager = group_manager = GroupManager(raft_group)

@@ -141,7 +141,7 @@ class SettingsService:
         )
 
     def _operation(self, key: str, value: str) -> entry_pb2.Operation:
-        """Return the operation that sets it. Raises Refusal."""
+        """Return the operation that changes a setting. Raises Refusal."""
         try:
             if key == SYNC:
                 return _sync(value)
@@ -160,7 +160,10 @@ class SettingsService:
         raise Refusal(Reason.BAD_REQUEST, problem)
 
     def _limit(self, key: str, value: str) -> int | None:
-        """Return bytes or milliseconds; None: as in the nodes' configurations. Raises BadValue."""
+        """Parse a limit into bytes or milliseconds; None means the nodes' own configuration.
+
+        Raises BadValue.
+        """
         if value == DEFAULT:
             return None
         if value == NONE and key in _RETENTION:
@@ -205,7 +208,7 @@ class QuotaService:
 
     @handles(Method.LIST_QUOTAS)
     async def list(self, raw: bytes, call: Call) -> bytes:
-        """List all quotas as this node has them."""
+        """List all quotas from this node's state."""
         request = parse(pb.ListQuotasRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)

@@ -23,9 +23,9 @@ READING: Final = "consume_bytes_per_s"
 ASKING: Final = "requests_per_s"
 _UNITS: Final = {WRITING: "bytes", READING: "bytes", ASKING: "requests"}
 
-_BURST_S: Final = 1.0  # a client that was idle this long may continue at once
-_WAIT_S: Final = 1.0  # of a single request
-_LOOK_S: Final = 1.0  # the quota may change meanwhile
+_BURST_S: Final = 1.0  # the burst allowance, in seconds of quota
+_WAIT_S: Final = 1.0  # the longest wait of a unary request
+_LOOK_S: Final = 1.0  # between checks while waiting, since the quota may change
 _OWNERS_MAX: Final = 10_000  # whose debts are remembered
 
 
@@ -36,13 +36,13 @@ class Throttle:
         self.held_s: Counter[tuple[str, str]] = Counter()  # by the pattern of the quota, and its kind
         self.refused: Counter[tuple[str, str]] = Counter()  # requests: the wait was too long
         self._machine = machine
-        self._quotas: tuple[Quota, ...] = ()  # that `_limits` was made from
+        self._quotas: tuple[Quota, ...] = ()  # the quotas from which `_limits` was built
         self._limits: dict[tuple[str, str], tuple[int, str]] = {}  # by owner and kind: limit, pattern
         self._paid_s: dict[tuple[str, str], float] = {}  # when all bytes written or read are paid for
 
     @property
     def limits(self) -> Iterator[tuple[str, str, int]]:
-        """All limits that are set: pattern of the quota, kind, limit."""
+        """All limits that are set, as (client pattern, kind, limit)."""
         for quota in self._machine.quotas:
             for kind in _UNITS:
                 if limit := getattr(quota, kind):
@@ -83,7 +83,7 @@ class Throttle:
         return max(0.0, self._paid_s.get((_client(owner), kind), 0.0) - asyncio.get_running_loop().time())
 
     def count_held(self, owner: str, kind: str, held_s: float) -> None:
-        """Count time for which a listener has throttled an owner itself."""
+        """Add throttle time that a listener has imposed itself to the metrics."""
         if pattern := self._limit(owner, kind)[1]:
             self.held_s[pattern, kind] += held_s  # type: ignore[assignment]  # typeshed knows only counts
 

@@ -1,4 +1,4 @@
-"""Topics: create, delete, describe, list and measure them."""
+"""The RPCs for topics: create, configure, trim, redact, delete, describe, list and measure."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ _DESCRIBE_US = 15  # for a topic, without its partitions
 
 
 class TopicService:
-    """The leader makes changes; any node serves reads from its own state."""
+    """Serves topic requests. The leader makes changes; any node serves reads from its own state."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter, *, is_auditing: bool) -> None:
-        """`is_auditing`: this node writes the audit topic, so it may not be deleted."""
+        """`is_auditing` means that this node writes to the audit topic, which then must not be deleted."""
         self._is_auditing = is_auditing
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
@@ -190,7 +190,7 @@ class TopicService:
 
     @handles(Method.DESCRIBE_TOPIC)
     async def describe(self, raw: bytes, call: Call) -> bytes:
-        """Describe a topic as this node has it."""
+        """Describe a topic from this node's state."""
         request = parse(service_pb2.DescribeTopicRequest, raw)
         require_topic(call.caller, self._machine, request.name)
         deadline = deadline_of(call, WAIT_S)
@@ -199,15 +199,15 @@ class TopicService:
         return self._answer(self._describe(topic), self._machine.applied_index)
 
     async def find(self, name: str, call: Call) -> Topic:
-        """Return the topic as this node has it. Raises Refusal, NotConfirmed."""
+        """Return a topic from this node's state. Raises Refusal, NotConfirmed."""
         return await self._found(name, call, lambda: self._reader.topic(name))
 
     async def find_partition(self, name: str, partition: int, call: Call) -> TopicPartition:
-        """Return the partition as this node has it. Raises Refusal, NotConfirmed."""
+        """Return a partition from this node's state. Raises Refusal, NotConfirmed."""
         return await self._found(name, call, lambda: self._reader.place(name, partition))
 
     async def visible(self, call: Call) -> Sequence[Topic]:
-        """Return the topics that the caller may know of, by name. Raises NotConfirmed."""
+        """Return the topics that the caller may see, sorted by name. Raises NotConfirmed."""
         await self._freshness.reached(service_pb2.CONSISTENCY_COMMITTED, 0, deadline_of(call, WAIT_S))
         return [topic for topic in self._machine.topics.by_name() if call.caller.sees(topic.name)]
 
@@ -219,7 +219,7 @@ class TopicService:
 
     @handles(Method.LIST_TOPICS)
     async def list(self, raw: bytes, call: Call) -> bytes:
-        """Describe all topics as this node has them."""
+        """Describe all topics from this node's state."""
         request = parse(service_pb2.ListTopicsRequest, raw)
         await self._fresh(request, deadline_of(call, WAIT_S))
         applied_index = self._machine.applied_index
@@ -296,7 +296,7 @@ def _archived(topic: ArchivedTopic) -> service_pb2.Archived:
 
 
 def check_creation(request: service_pb2.CreateTopicRequest) -> None:
-    """Refuse a request that the state machine would refuse in any state, without replicating it first."""
+    """Reject an invalid creation request without replicating it. Raises Refusal."""
     bad_name = check_name(request.name)
     if bad_name is not None:
         raise Refusal.of(bad_name)

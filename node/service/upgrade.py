@@ -90,7 +90,7 @@ class UpgradeService:
         return max(min(levels.values()), self._raft_group.machine.feature_level)
 
     def _levels(self) -> dict[str, int]:
-        """Return the highest level that each member knows; 0: it has no session now."""
+        """Return the highest level that each member supports; 0 for a disconnected member."""
         consensus = self._raft_group.consensus
         levels = {peer.node_id: peer.feature_level for peer in consensus.peers.values()}
         return {**levels, consensus.node_id: self._raft_group.machine.newest_feature_level}

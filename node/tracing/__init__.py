@@ -1,8 +1,7 @@
-"""OpenTelemetry tracing of a node, if the environment names a receiver. Otherwise nothing is imported.
+"""OpenTelemetry tracing of a node. It is imported only if the environment names a receiver.
 
-exporting.py       sends the spans of a node's process, by the standard environment variables
-node_tracer.py     NodeTracer: makes the node's spans for requests that clients trace
-append_spans.py    AppendSpans: batches on their leader: queue, sync, replicate, apply
+    exporting.py    exports the process's spans, configured by the standard environment variables
+    node_tracer.py  creates the node's spans for requests that clients trace
 
 A node starts no traces of its own. An untraced request costs one comparison.
 """

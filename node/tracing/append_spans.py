@@ -23,12 +23,21 @@ from quorumlog.raft.base.stages import EntryTimes
 
 
 class AppendSpans:
-    """The spans of one request's batches. It is created when the request arrives."""
+    """The spans of one request's batches on the leader. It is created when the request arrives.
+
+        append orders                  from the request to the result
+        |- queue                       until the batch is in the leader's log
+        |- sync                        until the leader has it on its disk
+        |- replicate n2                until that node has confirmed it, if it did before the result
+        `- apply                       from the commit to the result
+
+    Spans are created from the entry's times once the result is known, so replication needs no tracing code.
+    """
 
     def __init__(
         self, tracer: Tracer, node_id: str, parents: Mapping[int, Context], topics: Mapping[int, str]
     ) -> None:
-        """`parents`, `topics`: by position of the batch; a topic is empty if there are several."""
+        """`parents` and `topics` are indexed by batch position. A topic is empty if a batch spans several."""
         self._tracer = tracer
         self._node_id = node_id
         self._parents = parents

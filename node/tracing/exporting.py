@@ -63,7 +63,7 @@ def export_spans(node_id: str, environment: Mapping[str, str]) -> SpanExport | N
 
 
 def _provider(node_id: str) -> TracerProvider:
-    """Make the provider of this process. Raises ImportError, and what OpenTelemetry raises."""
+    """Create this process's tracer provider. Raises ImportError, and what OpenTelemetry raises."""
     from opentelemetry import trace
     from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
     from opentelemetry.sdk.resources import OTELResourceDetector, Resource

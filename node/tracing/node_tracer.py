@@ -31,7 +31,7 @@ _PROPAGATOR: Final = TraceContextTextMapPropagator()
 # Traced batches per request: each costs the node about seven spans, and any client can request them.
 _TRACES_MAX: Final = 16
 _PARENT_MAX: Final = 100  # characters: parsing a long one is very slow
-_STATE_MAX: Final = 512  # the same; what the W3C asks everyone to pass on
+_STATE_MAX: Final = 512  # the same for tracestate; the W3C requires propagating this much
 
 
 class NodeTracer:
@@ -66,7 +66,7 @@ class NodeTracer:
         """
         try:
             parents = parents_in(RequestTraces.FromString(raw).traces)
-        except DecodeError:  # the leader says so
+        except DecodeError:  # the leader reports the error
             return raw, []
         spans = {
             at: self._tracer.start_span(
@@ -114,7 +114,7 @@ def parents_in(traces: Sequence[BatchTrace]) -> dict[int, Context]:
 
 
 def trace_of(span: Span, batch: int) -> BatchTrace:
-    """Return a span as a request names it for the batch at this position."""
+    """Encode a span as the trace context of the batch at this position."""
     fields: dict[str, str] = {}
     _PROPAGATOR.inject(fields, set_span_in_context(span))
     return BatchTrace(batch=batch, **fields)
@@ -133,7 +133,7 @@ class ForwardSpans:
     def begin(self, request: bytes) -> bytes:
         """Record a request, and return it as it is sent to the leader."""
         spans: Sequence[Span] = ()
-        if request.startswith(TRACES_TAG):  # else it is not worth a look at all of its bytes
+        if request.startswith(TRACES_TAG):  # otherwise it is not traced, and need not be parsed
             request, spans = self._forward(request)
         self._in_flight.append(spans)
         return request

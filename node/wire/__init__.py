@@ -1,1 +1,1 @@
-"""The fast wire of a node: a port beside gRPC's, for the same services. See proto/wire."""
+"""The listener of the fast wire, a binary TCP protocol for the same services as gRPC. See proto/wire."""

@@ -1,4 +1,4 @@
-"""WireListener: the port of the fast wire, with the limits on all its connections together."""
+"""The fast wire's port, and the limits across all its connections."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ class WireListener(TcpListener[NodeConnection]):
         grants: Grants,
         certificates: Certificates | None,
     ) -> None:
-        assert config.wire is not None, "build makes this front only if it is set"
+        assert config.wire is not None, "this listener exists only if it is configured"
         super().__init__("wire", config, grants, certificates)
         self.node_id = config.node_id
-        self.address = ""  # where it listens
+        self.address = ""  # the bound address
         self.runner = runner
         self.budget = budget
         self._endpoint: Endpoint = config.wire

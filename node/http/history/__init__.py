@@ -1,1 +1,1 @@
-"""The recent past as this node saw it: charts and events. In memory, bounded, and lost at a restart."""
+"""The recent charts and events of this node. They are bounded, kept in memory, and lost at a restart."""

@@ -1,4 +1,4 @@
-"""History: samples the node every STEP_S. It reads counters that exist anyway: a record pays nothing."""
+"""Samples the node every STEP_S. It only reads existing counters, so it adds no cost per record."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ logger = logging.getLogger(__name__)
 
 
 class History:
-    """All series get their points together, so each ends with the newest sample, however long it is."""
+    """Holds all time series. They are sampled together, so each one ends with the newest sample."""
 
     def __init__(self, raft_group: RaftGroup, cleaner: CleanerStats, ask_peers: AskPeers) -> None:
         self.events = Events()
@@ -42,20 +42,20 @@ class History:
         self._by_group = SeriesSet(("lag",))
         self._lags: dict[int, tuple[int]] = {}
         self._archive_bytes = 0
-        self._counted_index = -1  # as of which the last two were counted
+        self._counted_index = -1  # the applied index at which lags and archive size were counted
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin to sample."""
+        """Start sampling."""
         self._task = asyncio.ensure_future(self._run())
 
     def stop(self) -> None:
-        """Take no more samples."""
+        """Stop sampling."""
         if self._task is not None:
             self._task.cancel()
 
     async def sample(self, now_s: float) -> None:
-        """Add a point to every series; `now_s` is by the monotonic clock."""
+        """Add a point to every series. `now_s` is monotonic time."""
         await self.peers.sample()
         await self._topics.sample(now_s)
         if self._counted_index != self._machine.applied_index:
@@ -72,7 +72,7 @@ class History:
         return self._topics.rates.get(topic_id, ZERO_RATES)
 
     def of_node(self, *, with_traffic: bool) -> dict[str, Any]:
-        """Return the node's series; `with_traffic`: also the sums over all topics."""
+        """Return the node's series. `with_traffic` adds the totals over all topics."""
         return self._dated(self._node.series.columns() | (self._traffic.columns() if with_traffic else {}))
 
     def of_topic(self, topic_id: int) -> dict[str, Any]:
@@ -100,7 +100,7 @@ class History:
                 self._lags[group.group_id] = (lag,)
 
     def _sampled_groups(self) -> Iterable[Group]:
-        """In a large table, an idle group's chart starts only when a viewer asks for it."""
+        """Return the groups to sample. If there are many, an idle one is sampled only after a viewer asks."""
         groups = self._machine.groups
         if len(groups) <= LEVEL_3_GROUPS:
             return groups
@@ -117,7 +117,7 @@ class History:
 
 
 async def lags_of(machine: LogMachine, group: Group) -> AsyncIterator[tuple[Topic, list[int]]]:
-    """Yield each topic of the group with the lag of each partition. The loop goes on meanwhile."""
+    """Yield each topic of the group with its lag by partition, without blocking the event loop."""
     async for topic_id in paced(group.topics):
         topic = machine.topics.with_id(topic_id)
         if topic is not None and topic_id in group.topics and machine.groups.named(group.name) is group:

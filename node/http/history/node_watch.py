@@ -13,7 +13,10 @@ from quorumlog.raft.consensus import Consensus
 
 
 class NodeSampler:
-    """Hears of elections and alarms at once; finds all other changes at the next sample."""
+    """Samples this node's counters, and records cluster changes as events.
+
+    Elections and alarms are recorded immediately, other changes at the next sample.
+    """
 
     def __init__(self, consensus: Consensus, cleaner: CleanerStats, events: Events) -> None:
         self.series = Series(("append_ms", "fsync_ms", "disk_bytes"))
@@ -80,7 +83,7 @@ class NodeSampler:
 
     def _note_peers(self) -> None:
         peers, before = self._consensus.peers, self._lost
-        # Without a client address it was never connected: every start would report such peers.
+        # A peer without a client address has never connected. Otherwise every start would report it as lost.
         self._lost = {name for name, peer in peers.items() if not peer.connected and peer.client_address}
         for name in sorted(self._lost - before):
             self._events.add("member", f"Lost the connection to {name}", "warn")

@@ -1,4 +1,4 @@
-"""Series: the last hour of a few values. SeriesSet: those of a bounded number of topics or groups."""
+"""Time series that cover the last hour."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from typing import Final, TypeAlias
 
 STEP_S: Final = 5
 POINTS: Final = 3600 // STEP_S
-SERIES_MAX: Final = 128  # in a set
+SERIES_MAX: Final = 128  # per SeriesSet
 
 Columns: TypeAlias = dict[str, list[float | None]]
 
 
 class Series:
-    """Named columns of at most POINTS values, the newest last. NaN stands for no value."""
+    """Named columns of at most POINTS values, oldest first. NaN means no value."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._columns = {name: array("f") for name in names}
@@ -39,8 +39,8 @@ class Series:
 class SeriesSet:
     """At most SERIES_MAX series, by id.
 
-    A series begins with its first value if there is room, and ends after a quiet hour. One that a viewer asks
-    for always gets room: it replaces the series that viewers have not asked for the longest.
+    A series starts with its first value unless the set is full, and is dropped after an hour of zeros. A
+    series that a viewer requests is always added, and evicts the least recently requested one.
     """
 
     def __init__(self, names: Sequence[str]) -> None:
@@ -58,7 +58,7 @@ class SeriesSet:
             if len(self._series) >= SERIES_MAX:
                 break
             if key not in self._series:
-                self._series = {key: Series(self._names), **self._series}  # the first to be replaced
+                self._series = {key: Series(self._names), **self._series}  # evicted first
         zeros = [0.0] * len(self._names)
         for key, series in list(self._series.items()):
             series.add(values.get(key, zeros))
@@ -66,7 +66,7 @@ class SeriesSet:
                 del self._series[key]
 
     def watch(self, key: int) -> Columns:
-        """Return a series, and keep it from now on."""
+        """Return a series, and keep sampling it."""
         series = self._series[key] = self._series.pop(key, Series(self._names))
         series.quiet = 0
         if len(self._series) > SERIES_MAX:

@@ -1,4 +1,4 @@
-"""TopicSampler: the rates of all topics, and their events, from the differences between two samples."""
+"""Samplers that turn the counters of this node and its peers into rates and events."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.node.service.group.queue.inspection import QueueTotals
 from quorumlog.proto import service_pb2
 
-_TRIMS_S: Final = 300.0  # retention trims a busy topic every few seconds: one event in this time
+_TRIMS_S: Final = 300.0  # at most one trim event per topic in this time: retention trims every few seconds
 AskPeers = Callable[[], Awaitable[Mapping[str, service_pb2.Figures]]]
 
 
 class PeerSampler:
-    """Samples the peers' reads and the leader's queue counts.
+    """Samples the peers' read counters and the leader's queue totals.
 
-    The counters are by topic id and never decrease: a peer counts from its second consecutive response.
+    The counters are by topic id and never decrease. A peer contributes once it has responded twice in a row.
     """
 
     def __init__(self, topics: Topics, ask: AskPeers) -> None:
@@ -35,7 +35,7 @@ class PeerSampler:
         self._last: Mapping[str, service_pb2.Figures] = {}  # by node id
 
     async def sample(self) -> None:
-        """Ask the peers."""
+        """Poll the peers."""
         before, self._last = self._last, await self._ask()
         for node_id in before.keys() & self._last.keys():
             old, new = before[node_id], self._last[node_id]
@@ -49,13 +49,14 @@ class PeerSampler:
 
     def _add(self, total: Counter[int], old: Mapping[int, int], new: Mapping[int, int]) -> None:
         for topic_id, count in new.items():
-            total[topic_id] += max(0, count - old.get(topic_id, 0))  # less: the peer has restarted
+            # A lower count means that the peer restarted.
+            total[topic_id] += max(0, count - old.get(topic_id, 0))
         for topic_id in [each for each in total if self._topics.with_id(each) is None]:
             del total[topic_id]
 
 
 class Rates(NamedTuple):
-    """Per second. In: applied at this node. Out: read from any node."""
+    """A topic's rates per second: writes applied on this node (in), and reads from any node (out)."""
 
     records_in: float = 0.0
     records_out: float = 0.0
@@ -74,7 +75,7 @@ class _Reading(NamedTuple):
 
 
 class TopicSampler:
-    """`rates` has the topics with traffic between the last two samples, by id."""
+    """Derives topic rates and events from consecutive samples. `rates` has the active topics, by id."""
 
     def __init__(self, raft_group: RaftGroup, peers: PeerSampler, events: Events) -> None:
         self.rates: dict[int, Rates] = {}
@@ -92,9 +93,9 @@ class TopicSampler:
         self._started_ms = int(time.time() * 1000)
 
     async def sample(self, now_s: float) -> None:
-        """Renew the rates. At an idle node it does not visit the topics."""
+        """Update the rates. On an idle node this skips the topics."""
         elapsed_s, self._sampled_s = now_s - self._sampled_s, now_s
-        # The entries that a start replays are not traffic, and their topics are not new.
+        # Entries replayed at startup are not traffic, and their topics are not new.
         compares = self._has_caught_up
         self._has_caught_up = compares or self._has_replayed()
         stamp = self._machine.applied_index, self._traffic.records_out + self._peers.records_out.total()
@@ -114,7 +115,7 @@ class TopicSampler:
         self.rates = rates
 
     def _has_replayed(self) -> bool:
-        # A busy follower may be a few entries behind at every sample, so the previous one's goal counts, too.
+        # A busy follower may be slightly behind at every sample, so reaching the previous target also counts.
         consensus = self._raft_group.consensus
         goal, self._goal = self._goal, consensus.known_commit_index if consensus.leader_id else 0
         return self._raft_group.is_current or 0 < goal <= consensus.applied_index

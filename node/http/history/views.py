@@ -1,4 +1,4 @@
-"""HistoryViews: the node's charts and events, and the viewer's name."""
+"""HTTP endpoints for the node's history."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from quorumlog.node.service.call import Caller
 
 
 class HistoryViews:
-    """See the module."""
+    """Serves the node's charts and events, and the viewer's identity."""
 
     def __init__(self, history: History) -> None:
         self._history = history
@@ -33,7 +33,8 @@ class HistoryViews:
     async def _events(self, request: Request, viewer: Caller) -> Response:
         kind = query.choice(request, "kind", ("all", *KINDS))
         seen = [
-            {name: value for name, value in event._asdict().items() if name != "number"}  # gaps would tell
+            # Gaps would reveal hidden events.
+            {name: value for name, value in event._asdict().items() if name != "number"}
             for event in self._history.events.newest_first()
             if kind in ("all", event.kind) and (not event.topic or viewer.sees(event.topic))
         ]

@@ -1,1 +1,1 @@
-"""The files of the status page, served as they are. Begin with main.js."""
+"""The static files of the status page. main.js is the entry point."""

@@ -1,1 +1,1 @@
-"""Records for people: searches and the live tail. Both read through the Reader, as consumers do."""
+"""The status page's record search and live tail. Both use the same Reader as consumers."""

@@ -1,11 +1,11 @@
-"""The live tail of a topic, for people: server-sent events with the newest records, as JSON.
+"""The live tail of a topic: its newest records as JSON, in server-sent events.
 
-The cost of a viewer is bounded, however fast the topic grows: an event every PACE_S with at most
-EVENT_RECORDS records, each cut to a preview. The others are counted as skipped, and never read. Batches are
-decoded away from the loop, and only small ones.
+The cost per viewer is bounded, however fast the topic grows: one event every PACE_S, with previews of at most
+EVENT_RECORDS records. Other records are counted as skipped, and never read. Only small batches are decoded,
+in a thread.
 
-    event: records    data: {"records": [...], "skipped": 0}    id: the offsets to go on from
-    event: refused    data: {"reason": ..., "message": ...}      the last one
+    event: records    data: {"records": [...], "skipped": 0}    id: the offsets to resume from
+    event: refused    data: {"reason": ..., "message": ...}     ends the stream
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ from quorumlog.proto.batch import BatchError, decode_batch
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.offset_index_set import Located
 
-MAX_TAILS: Final = 8  # at once
-MAX_PARTITIONS: Final = 16  # of one tail: each is waited for by a task, and read by itself
+MAX_TAILS: Final = 8  # per node
+MAX_PARTITIONS: Final = 16  # per tail: each needs its own task and reads
 EVENT_RECORDS: Final = 50
 PACE_S: Final = 0.5
-LIFE_S: Final = 600.0  # a browser reconnects by itself, and goes on from its last record
-SILENCE_S: Final = 15.0  # then a comment shows that we are there; proxies end silent connections
+LIFE_S: Final = 600.0  # the browser then reconnects, and resumes after its last record
+SILENCE_S: Final = 15.0  # between keepalive comments, because proxies close idle connections
 _READ_BYTES: Final = 256 * 1024
-_BATCH_BYTES: Final = 1024 * 1024  # a batch beyond, packed or unpacked, is only said to be there
+_BATCH_BYTES: Final = 1024 * 1024  # a larger batch, compressed or not, is shown only as a note
 
 
 class LiveTails:
-    """All tails of one node."""
+    """Serves the live tails of one node."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._reader = raft_group.reader
@@ -47,15 +47,16 @@ class LiveTails:
         self._stopping = False
 
     def stop(self) -> None:
-        """End all of them; Tails.end wakes those that wait."""
+        """End all live tails. Tails.end wakes those that are waiting."""
         self._stopping = True
 
     def open(
         self, places: Sequence[TopicPartition], last: int, resume: str | None, check: Callable[[], None]
     ) -> AsyncIterator[bytes]:
-        """Return the events from the `last` records on; `resume` is the id of the last event that arrived.
+        """Return the event stream, starting with the `last` newest records. Raises Refusal.
 
-        `check` raises Refusal as soon as the records may be shown no longer. Raises Refusal.
+        `resume` is the id of the last event that the browser received. `check` raises Refusal once the viewer
+        has lost access.
         """
         if len(places) > MAX_PARTITIONS:
             problem = f"the topic has more than {MAX_PARTITIONS} partitions; select one"
@@ -97,10 +98,10 @@ class LiveTails:
             self._count -= 1
 
     async def _changed(self, places: Sequence[TopicPartition], positions: Sequence[int]) -> bool:
-        """Return True when one of the partitions has grown, False after a silence."""
+        """Wait for one of the partitions to grow. Return False after SILENCE_S."""
         waiting = [asyncio.ensure_future(self._tails.wait(place.key, SILENCE_S)) for place in places]
         try:
-            await asyncio.sleep(0)  # all wait now: whatever comes from here on wakes one of them
+            await asyncio.sleep(0)  # let all tasks start waiting, so that no append is missed
             if any(place.partition.next_offset > at for place, at in zip(places, positions, strict=True)):
                 return True
             done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
@@ -110,7 +111,7 @@ class LiveTails:
         return any(task.result() for task in done)
 
     async def _next(self, places: Sequence[TopicPartition], positions: list[int]) -> tuple[list[Json], int]:
-        """Return the newest records, oldest first, and how many were passed over; move `positions`."""
+        """Return the newest records, oldest first, and the number skipped. Advance `positions`."""
         by_partition: list[list[Json]] = []
         skipped = 0
         share = max(1, EVENT_RECORDS // len(places))
@@ -124,11 +125,11 @@ class LiveTails:
             skipped += first - positions[number]
             found, positions[number] = await self._read(place, first, share)
             by_partition.append(found)
-        # By time, but never against the order of a partition, whatever its producers' clocks say.
+        # Merge by timestamp, but keep each partition's order even if its timestamps decrease.
         return list(heapq.merge(*by_partition, key=lambda record: record["time_ms"])), skipped
 
     async def _read(self, place: TopicPartition, first: int, count: int) -> tuple[list[Json], int]:
-        """Return at most `count` records from `first` on, and the offset behind them."""
+        """Return at most `count` records from `first` on, and the offset after them."""
         selected = await self._reader.select(place, first, _READ_BYTES)
         if not selected.located:
             return [], selected.gap_end or first
@@ -185,7 +186,7 @@ def _event(name: str, data: Json, positions: Sequence[int]) -> bytes:
 
 
 def _resumed(event_id: str | None, count: int) -> list[tuple[int, int]]:
-    """Return the partitions and offsets in an event's id; nothing if it is none of ours."""
+    """Return the partitions and offsets in an event id; none if it is malformed."""
     offsets = (event_id or "").split(",")
     if len(offsets) != count or not all(offset.isdecimal() for offset in offsets):
         return []

@@ -1,11 +1,11 @@
-"""RecordFilter: which records a search finds. All given conditions must hold.
+"""The filter of a record search. A record must meet all given conditions.
 
-    key=order-7          the key, or its beginning: order-*
-    value=timeout        the value contains this text, also with JSON's escapes: K\\u00f6ln
+    key=order-7          the key, or a prefix of it: order-*
+    value=timeout        the value contains this text, also with JSON's escapes: K\u00f6ln
     header=source        the record has this header; header=source=web: with this value
-    json=total > 100     the value is JSON, and the field compares so; join conditions with `and`
+    json=total > 100     the value is JSON, and the comparison holds; join conditions with `and`
 
-There are no regular expressions on purpose: a single match could hold the node for minutes.
+Regular expressions are not supported, because a single match could block the node for minutes.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from quorumlog.proto.batch import Record
 from quorumlog.proto.reason import Reason
 
 JSON_BYTES_MAX: Final = 256 * 1024  # the parser cannot be interrupted, not even in a thread
-_LENGTH_MAX: Final = 500  # of each parameter
+_LENGTH_MAX: Final = 500  # per parameter
 
 _CONDITION: Final = re.compile(
     r'([^\s=!<>~"]+)(?:\s*(==|!=|<=|>=|[=<>~])\s*("(?:[^"\\]|\\.)*"|[^\s"=<>]+))?(?:\s+and\s+|\Z)'
@@ -61,10 +61,10 @@ class _Condition(NamedTuple):
 
 
 class RecordFilter:
-    """See the module. `too_large` counts the values that it did not parse."""
+    """Matches records against query parameters. `too_large` counts values too large to parse as JSON."""
 
     def __init__(self, parameters: Mapping[str, str]) -> None:
-        """Raises Refusal (BAD_REQUEST)."""
+        """Parse the conditions. Raises Refusal (BAD_REQUEST)."""
         given = {name: parameters.get(name, "") for name in ("key", "value", "header", "json")}
         for name, text in given.items():
             if len(text) > _LENGTH_MAX:

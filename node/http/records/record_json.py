@@ -1,4 +1,4 @@
-"""A record as JSON: in brief for a list, in full for a closer look."""
+"""JSON forms of a record: a preview for lists, and a detailed one."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorumlog.proto.batch import ENCODING_KAFKA, Record
 from quorumlog.proto.kafka import compression, records
 
 FULL_VALUE_BYTES: Final = 1024 * 1024
-_FULL_KEY_BYTES: Final = 4096  # and of a header's value
+_FULL_KEY_BYTES: Final = 4096  # also the limit for a header's value
 _FULL_HEADERS: Final = 100
 _VALUE_BYTES: Final = 1024
 _KEY_BYTES: Final = 256
@@ -24,7 +24,7 @@ Json = dict[str, Any]
 
 
 def record_preview(partition: int, offset: int, record: Record) -> Json:
-    """Return the beginnings of key, value and headers."""
+    """Return a record with its key, value and headers truncated."""
     return {
         "partition": partition,
         "offset": offset,
@@ -38,7 +38,7 @@ def record_preview(partition: int, offset: int, record: Record) -> Json:
 
 
 def record_detail(partition: int, offset: int, record: Record) -> Json:
-    """Return the bytes themselves, within wide bounds: the viewer chooses how to decode them."""
+    """Return a record's raw bytes in base64, up to generous limits. The browser decodes them."""
     return {
         "partition": partition,
         "offset": offset,
@@ -54,7 +54,7 @@ def record_detail(partition: int, offset: int, record: Record) -> Json:
 
 
 def origin_of(batch: service_pb2.FetchedBatch) -> Json:
-    """Return the encoding and codec of a decoded batch from a Kafka producer; nothing for a native one."""
+    """Return the encoding and codec of a Kafka batch; nothing for a native one."""
     if batch.header.encoding != ENCODING_KAFKA:
         return {}
     codec = records.head_of(batch.body).attributes & records.CODEC_BITS
@@ -62,7 +62,7 @@ def origin_of(batch: service_pb2.FetchedBatch) -> Json:
 
 
 def preview(data: bytes | None, limit: int) -> Json | None:
-    """Return the beginning of a key or value as text if it is text, else as hexadecimal digits."""
+    """Return the start of a key or value: as text if it is valid text, otherwise in hexadecimal."""
     if data is None:
         return None
     try:

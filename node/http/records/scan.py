@@ -1,10 +1,10 @@
-"""Scan: one bounded step of a search through partitions, in the order in which batches were appended.
+"""Searches the records of partitions in bounded steps, in the order in which batches were appended.
 
-It ends with enough records or after SCAN_S. The positions of its walks say where the next step goes on, so
-the node keeps nothing between two requests.
+A step ends when it has enough records, or after SCAN_S. The client gets the cursors' positions and sends them
+with its next request, so the node keeps no state between steps.
 
-Records are matched on the loop, in slices. A thread would not spare the loop: it holds the interpreter for
-5 ms after each of the loop's system calls. Only large batches are unpacked in one.
+Records are matched on the event loop, in slices. A thread would delay the loop more, because it holds the GIL
+for 5 ms after each of the loop's system calls. Only large batches are decompressed in a thread.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ SCAN_S: Final = 0.25
 _INLINE_BYTES: Final = 64 * 1024
 _INLINE_RECORDS: Final = 1_000
 
-Show = Callable[[int, int, Record], dict[str, Any]]  # of partition, offset and record
+Show = Callable[[int, int, Record], dict[str, Any]]  # takes partition, offset and record
 
 
 class Scan:
-    """See the module. `unreadable` counts the records of batches that cannot be decoded."""
+    """One step of a search. `unreadable` counts the records in batches that cannot be decoded."""
 
     def __init__(self, executor: Executor, wanted: RecordFilter, limit: int, show: Show) -> None:
         self.records: list[dict[str, Any]] = []
@@ -47,7 +47,7 @@ class Scan:
         self._until = 0.0
 
     async def run(self, walks: Sequence[PartitionCursor]) -> None:
-        """Search, and move the walks: at least a little, however slow the node is. Raises as Reader does."""
+        """Search and advance the cursors, always by at least one record. Raises what Reader raises."""
         turns: list[tuple[int, int]] = []
 
         async def line_up(number: int) -> None:
@@ -73,7 +73,7 @@ class Scan:
     async def _search(self, walk: PartitionCursor, batch: service_pb2.FetchedBatch) -> None:
         try:
             columns = await self._decode(batch)
-        except BatchError:  # a node stores bodies without looking into them
+        except BatchError:  # a node stores batch bodies without validating them
             self.unreadable += batch.header.count
         else:
             base, deltas, origin = batch.base_offset, columns.offset_deltas, origin_of(batch)
@@ -95,6 +95,6 @@ class Scan:
     async def _decode(self, batch: service_pb2.FetchedBatch) -> BatchColumns:
         header, body = batch.header, batch.body
         if len(body) <= _INLINE_BYTES and header.count <= _INLINE_RECORDS:
-            with suppress(BatchError):  # it may unpack to more
+            with suppress(BatchError):  # it may exceed the limit once decompressed
                 return decode_batch(header, body, max_batch_bytes=_INLINE_BYTES)
         return await asyncio.get_running_loop().run_in_executor(self._executor, decode_batch, header, body)

@@ -1,4 +1,4 @@
-"""RecordViews: search a topic, show one record, follow the newest ones."""
+"""HTTP endpoints for records."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from quorumlog.node.service.throttle import ASKING, READING
 from quorumlog.proto import service_pb2
 from quorumlog.proto.reason import Reason
 
-SCANS_MAX: Final = 3  # at once: each may hold one batch of the largest size
-PARTITIONS_MAX: Final = 64  # of one search: each holds a window
-RECORDS_MAX: Final = 100  # in one response
+SCANS_MAX: Final = 3  # per node: each may hold a batch of the maximum size
+PARTITIONS_MAX: Final = 64  # per search: each buffers a window
+RECORDS_MAX: Final = 100  # per response
 _LAST: Final = 20
 
 
 class RecordViews:
-    """See the module."""
+    """Serves record searches, single records and live tails."""
 
     def __init__(self, raft_group: RaftGroup, services: Services, live_tails: LiveTails) -> None:
         self._raft_group = raft_group
@@ -101,7 +101,7 @@ class RecordViews:
         return StreamingResponse(events, media_type="text/event-stream")
 
     async def _run(self, viewer: Caller, scan: Scan, walks: Sequence[PartitionCursor]) -> None:
-        """What a search reads counts against the viewer's quotas, whether it matches or not."""
+        """Run a scan. All bytes that it reads count against the viewer's quota, whether they match or not."""
         owner = viewer.identity.name if viewer.identity is not None else HttpCall.owner
         await self._throttle.allow(owner, ASKING, 1)
         await self._throttle.allow(owner, READING, 0)
@@ -126,7 +126,10 @@ class RecordViews:
     async def _positions(
         self, request: Request, viewer: Caller, places: Sequence[TopicPartition], backwards: bool
     ) -> list[int]:
-        """Return where each walk begins. A given offset or time is included in both directions."""
+        """Return the start position in each partition.
+
+        A given offset or time is inclusive in both directions.
+        """
         topic = places[0].topic
         if (cursor := request.query_params.get("cursor")) is not None:
             topic_id, *positions = (query.as_number("cursor", each) for each in cursor.split("."))

@@ -9,13 +9,14 @@ from quorumlog.node.raft_group.reader import Selection, TopicPartition
 from quorumlog.node.raft_group.yield_budget import TimedYieldBudget
 from quorumlog.proto import service_pb2
 
-WINDOW_BYTES: Final = 64 * 1024  # a larger batch is a window of its own, and is read only in its turn
+WINDOW_BYTES: Final = 64 * 1024  # a larger batch is read alone, and only when it is needed
 
 
 class PartitionCursor:
-    """`position` is a boundary: forwards the offsets from it on are left, backwards those before it.
+    """Iterates over the batches of one partition in either direction, reading a small window at a time.
 
-    The caller moves it past the records of each batch that it takes.
+    `position` is the next offset when reading forwards, and one past it when reading backwards. The caller
+    advances it over the records of each batch that it takes.
     """
 
     def __init__(
@@ -28,18 +29,18 @@ class PartitionCursor:
         self._lookups = raft_group.lookups
         self._end = place.partition.next_offset
         self.position = min(position, self._end)
-        self._span = 64  # offsets that a window is expected to hold
+        self._span = 64  # the expected number of offsets in a window
         self._selected: Selection | None = None
-        self._batches: list[service_pb2.FetchedBatch] = []  # the next one last
+        self._batches: list[service_pb2.FetchedBatch] = []  # a stack: the next batch is last
 
     @property
     def left(self) -> int:
-        """How many offsets are left. Retention may take them at any time."""
+        """The number of remaining offsets. Retention may reduce it at any time."""
         start = self.place.partition.start_offset
         return max(0, self.position - start if self.backwards else self._end - max(start, self.position))
 
     async def next_time_ms(self, budget: TimedYieldBudget) -> int | None:
-        """Return when the next batch was appended, without reading it; None at the end."""
+        """Return the next batch's append time without reading the batch, or None at the end."""
         if self._batches:
             return self._batches[-1].append_time_ms
         while self.left:
@@ -50,7 +51,7 @@ class PartitionCursor:
         return None
 
     async def take(self) -> service_pb2.FetchedBatch | None:
-        """Return that batch; None if it has gone."""
+        """Return the next batch, or None if it was deleted meanwhile."""
         selected, self._selected = self._selected, None
         if selected is not None and selected.offset >= self.place.partition.start_offset:
             await self._read(selected)
@@ -80,7 +81,10 @@ class PartitionCursor:
         return await self._lookups.append_time_ms(selected.located[0], self.position)
 
     async def _select_before(self) -> int | None:
-        """Try a window that ends at the position. The log reads only forwards, and compaction leaves gaps."""
+        """Try to select a window that ends at the position.
+
+        Its start has to be guessed, because the log reads only forwards and compaction leaves gaps.
+        """
         first = max(await self._reader.earliest(self.place), self.position - self._span)
         selected = await self._reader.select(self.place, first, WINDOW_BYTES)
         rows = [each for each in selected.located if each[1].base_offset < self.position]

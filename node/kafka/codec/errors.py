@@ -1,4 +1,4 @@
-"""Kafka's error code for each refusal. Which codes a client retries depends on the request."""
+"""Maps refusals to Kafka error codes, by request type, because clients retry different codes for each."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ GROUPS: Final[Area] = {
 
 
 class KafkaError(Exception):
-    """A refusal for which only Kafka has a code."""
+    """An error that has a Kafka error code and no native reason."""
 
     def __init__(self, code: ErrorCode, message: str = "") -> None:
         super().__init__(message)
@@ -73,7 +73,7 @@ class KafkaError(Exception):
 
 
 def failure(error: Exception, area: Area) -> Fields:
-    """Return `error_code` and `error_message` for an exception. An unexpected one is logged."""
+    """Return `error_code` and `error_message` for an exception. Log it if it is unexpected."""
     if isinstance(error, KafkaError):
         code, message = error.code, str(error)
     elif isinstance(error, GroupError):

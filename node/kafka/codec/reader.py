@@ -1,6 +1,6 @@
-"""Reads requests. Every length is compared with the bytes that are left before anything is allocated.
+"""Decodes requests. Every length is checked against the remaining bytes before anything is allocated.
 
-No handler needs a tagged field, so all are skipped. A null array that must not be null is read as empty.
+No handler needs a tagged field, so all are skipped. A null in a non-nullable array field is read as empty.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from quorumlog.node.kafka.codec.schema import Field, Fields, fields_of
 
-ELEMENTS_MAX: Final = 100_000  # of all arrays and tags in a request; a cluster has 20,000 partitions at most
+ELEMENTS_MAX: Final = 100_000  # array elements and tags per request; a cluster has at most 20,000 partitions
 _STRING_BYTES_MAX: Final = 32_767
 _FIXED: Final = {
     "bool": "?",
@@ -29,7 +29,7 @@ _INT16, _INT32 = struct.Struct(">h"), struct.Struct(">i")
 
 
 class BadRequest(ValueError):
-    """The bytes are no request that this node can answer. Kafka has no error for that but to disconnect."""
+    """The request is malformed or unsupported. As in Kafka, the connection is closed."""
 
 
 class Cursor:
@@ -58,7 +58,7 @@ class Cursor:
         raise BadRequest("a varint exceeds 32 bits")
 
     def string(self, is_flexible: bool, is_nullable: bool = True) -> str | None:
-        """Read a text."""
+        """Read a string."""
         size = self.varint() - 1 if is_flexible else self.unpack(_INT16)[0]
         if size < 0:
             return None if is_nullable else ""

@@ -1,4 +1,4 @@
-"""kio's message classes, each loaded at its first use: all of them together take 22 MB."""
+"""Loads kio's message classes on first use, because all of them together take 22 MB."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ class Field(NamedTuple):
 
 @cache
 def message_class(api: str, version: int, side: str) -> Any:
-    """Return the class of a message; `api`: such as "JoinGroup"; `side`: "Request" or "Response"."""
+    """Return a message class. `api` is a name such as "JoinGroup"; `side` is "Request" or "Response"."""
     package = "".join(f"_{letter.lower()}" if letter.isupper() else letter for letter in api).lstrip("_")
     return getattr(import_module(f"kio.schema.{package}.v{version}.{side.lower()}"), api + side)
 
 
 @cache
 def fields_of(kind: Any) -> dict[str, Field]:
-    """Return the fields of a class by name, in the order of the wire."""
+    """Return the fields of a class by name, in wire order."""
     fields = {}
     for each in dataclasses.fields(kind):
         parts = list(_parts(each.type))

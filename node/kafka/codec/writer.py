@@ -1,4 +1,4 @@
-"""Writes responses. Fields that a version lacks are dropped; those not given get their default, or zero."""
+"""Encodes responses. Fields that a version lacks are dropped, and missing ones get their default or zero."""
 
 from __future__ import annotations
 
@@ -27,27 +27,28 @@ _INT16, _INT32 = struct.Struct(">h"), struct.Struct(">i")
 
 
 def encode(kind: Any, fields: Fields) -> bytes:
-    """Return a message or struct of this class."""
+    """Encode a message or struct of this class."""
     buffer = io.BytesIO()
     entity_writer(kind)(buffer, _builder(kind)(fields))
     return buffer.getvalue()
 
 
 def encode_around(kind: Any, fields: Fields, name: str, count: int, items: bytes) -> bytes:
-    """As `encode`, with `count` items of the array `name` that are encoded already."""
+    """Like `encode`, but the array `name` is given as `count` items that are already encoded."""
     empty, one = encode(kind, fields | {name: []}), encode(kind, fields | {name: [{}]})
-    end = next(at for at, byte in enumerate(empty) if byte != one[at]) + 1  # of the array's length
+    # The end of the array's length field.
+    end = next(at for at, byte in enumerate(empty) if byte != one[at]) + 1
     start = end - len(length(0, kind.__flexible__))
     return b"".join((empty[:start], length(count, kind.__flexible__), items, empty[end:]))
 
 
 def length(count: int, is_flexible: bool) -> bytes:
-    """Return the length of an array or of bytes."""
+    """Encode the length of an array or a byte string."""
     return varint(count + 1) if is_flexible else _INT32.pack(count)
 
 
 def string(text: str | None, is_flexible: bool) -> bytes:
-    """Return a text with its length."""
+    """Encode a string with its length."""
     if text is None:
         return b"\x00" if is_flexible else _INT16.pack(-1)
     encoded = text.encode()
@@ -55,7 +56,7 @@ def string(text: str | None, is_flexible: bool) -> bytes:
 
 
 def tags(tagged: dict[int, bytes]) -> bytes:
-    """Return the tagged fields at the end of a struct; the tags must ascend."""
+    """Encode the tagged fields at the end of a struct. The tags must be in ascending order."""
     return varint(len(tagged)) + b"".join(
         varint(tag) + varint(len(each)) + each for tag, each in tagged.items()
     )

@@ -1,1 +1,1 @@
-"""The handlers of Kafka requests, one file per area. apis.py lists them."""
+"""The handlers of Kafka requests, one file per area. apis.py maps API keys to them."""

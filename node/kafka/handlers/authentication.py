@@ -23,7 +23,7 @@ async def sasl_handshake(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def sasl_authenticate(call: KafkaCall, request: Fields) -> Fields:
-    """Do one step of the mechanism."""
+    """Run one step of the SASL exchange."""
     sasl = call.client.sasl
     if not sasl.mechanism or sasl.user is not None:
         sasl.has_failed = True

@@ -49,7 +49,7 @@ async def _directory(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def describe_quorum(call: KafkaCall, request: Fields) -> Fields:
-    """Describe the Raft group. Only the leader knows how far the other members are."""
+    """Describe the Raft group. Only the leader knows the other members' log end offsets."""
     return await outcome(_quorum(call), CLUSTER)
 
 
@@ -81,12 +81,12 @@ async def _quorum(call: KafkaCall) -> Fields:
 
 
 async def list_partition_reassignments(call: KafkaCall, request: Fields) -> Fields:
-    """There are none: every voter has every partition."""
+    """Return no reassignments, because every voter stores every partition."""
     return {"topics": []}
 
 
 async def describe_acls(call: KafkaCall, request: Fields) -> Fields:
-    """Tools hide their ACL pages at this error."""
+    """Return SECURITY_DISABLED, which makes admin tools hide their ACL pages."""
     return {
         "error_code": ErrorCode.security_disabled,
         "error_message": "grants are managed with `quorumlog grant`",

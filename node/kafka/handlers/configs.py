@@ -30,7 +30,7 @@ from quorumlog.proto.methods import Method
 _TOPIC, _BROKER = 2, 4  # resource types
 _SET_FOR_TOPIC, _STATIC, _DEFAULT = 1, 4, 5  # sources
 _SET, _DELETE, _APPEND, _SUBTRACT = range(4)
-_ENTRIES_MAX: Final = 200_000  # of a response; each is a dictionary until it is encoded
+_ENTRIES_MAX: Final = 200_000  # per response; each is a dictionary until it is encoded
 _DEFAULT_ENTRIES: Final[dict[str, Fields]] = {  # shared by all responses
     name: {"name": name, "value": config.default, "config_source": _DEFAULT, "config_type": config.kind}
     for name, config in CONFIGS.items()
@@ -38,7 +38,7 @@ _DEFAULT_ENTRIES: Final[dict[str, Fields]] = {  # shared by all responses
 
 
 def config_entries(configs: Mapping[str, str]) -> list[Fields]:
-    """Return every topic config with its value and source; `configs`: those that are set."""
+    """Return every topic config with its value and source. `configs` are those that the topic overrides."""
     return [
         entry | {"value": configs[name], "config_source": _SET_FOR_TOPIC} if name in configs else entry
         for name, entry in _DEFAULT_ENTRIES.items()
@@ -54,7 +54,7 @@ def given_configs(given: list[Fields]) -> dict[str, str]:
 
 
 def _broker_entries(call: KafkaCall) -> list[Fields]:
-    """Return the broker configs that tools look for. They describe the node, and cannot be set."""
+    """Return the read-only broker configs that admin tools expect."""
     kafka, replicas = call.context.kafka, len(call.view.replicas)
     protocol = "PLAINTEXT" if call.context.config.tls is None else "SSL"
     configs = {
@@ -104,7 +104,7 @@ async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
             await barrier()
             entries = config_entries(configs_of(call.topic(name).settings))
         elif kind == _BROKER and name in ("", str(call.context.brokers.number)):
-            entries = _broker_entries(call) if name else []  # "" has the defaults that were set dynamically
+            entries = _broker_entries(call) if name else []  # the name "" means dynamic cluster-wide defaults
         else:
             raise KafkaError(ErrorCode.invalid_request, "only topics and this broker have configs")
         entries = [each for each in entries if not keys or each["name"] in keys]
@@ -120,12 +120,12 @@ async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def alter_configs(call: KafkaCall, request: Fields) -> Fields:
-    """Replace the configs of topics. Settings that Kafka has no name for stay as they are."""
+    """Replace the configs of topics. Settings without a Kafka equivalent are unchanged."""
     return await _alter(call, request, lambda present, given: given_configs(given))
 
 
 async def incremental_alter_configs(call: KafkaCall, request: Fields) -> Fields:
-    """Change single configs of topics."""
+    """Change individual configs of topics."""
     return await _alter(call, request, _changed)
 
 
@@ -158,7 +158,7 @@ async def _alter(
             raise KafkaError(
                 ErrorCode.invalid_request, "only topics can be configured; see `quorumlog cluster config`"
             )
-        async with call.context.altering:  # it reads, then writes; clients send these to the leader
+        async with call.context.altering:  # read-modify-write; clients send these requests to the leader
             await ReadBarrier(call)()
             topic = call.topic(resource["resource_name"])
             settings = changes_for(change(configs_of(topic.settings), resource["configs"]), topic.settings)

@@ -1,4 +1,4 @@
-"""Fetch: any node serves it from its applied state. There are no fetch sessions, so every request is full."""
+"""Fetch and ListOffsets, which any node serves from its applied state. Fetch sessions are not supported."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from quorumlog.proto.batch import BatchError
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.raft.base.status import Role
 
-_ROWS_MAX: Final = 2_048  # in a response
+_ROWS_MAX: Final = 2_048  # batches per response
 _ROW_US: Final = 8
 _PARTITION_US: Final = 5
 _PARTITION: Final = struct.Struct(">ihqq")  # partition, error, high watermark, last stable offset
 _INT32, _INT64, _NO_SESSION = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">hi")
-_LOOK_S: Final = 1.0  # a long wait notices within this time that the node is cut off
+_LOOK_S: Final = 1.0  # how often a long poll checks whether the node is isolated
 _GRID_S: Final = 0.02
 
 
@@ -50,7 +50,7 @@ class _Wanted:
 
 
 async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
-    """Return the batches at some offsets; wait until there are `min_bytes` of them, or the time is over."""
+    """Return batches from the requested offsets, waiting up to `max_wait` for `min_bytes`."""
     if request.get("session_id") and request["session_epoch"] > 0:
         return await _response(call, [], [], -1, ErrorCode.fetch_session_id_not_found)
     if (count := sum(len(topic["partitions"]) for topic in request["topics"])) > MAX_PARTITIONS:
@@ -60,7 +60,8 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
         for topic in request["topics"]
         for each in topic["partitions"]
     ]
-    if await _resolve(call, wanted):  # only a node that has everything may say that something does not exist
+    if await _resolve(call, wanted):
+        # A lagging node must catch up before it reports that something does not exist.
         is_confirmed = await call.context.brokers.confirm()
         doubtful = await _resolve(call, wanted)
         for each in () if is_confirmed else doubtful:
@@ -79,7 +80,7 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
 
 
 class _IdleFetch:
-    """See Idle."""
+    """The IdleRequest of a Fetch that found no new records."""
 
     def __init__(self, wanted: list[_Wanted], wait_s: float, response: list[bytes]) -> None:
         self.response = [b"".join(response)]
@@ -108,19 +109,20 @@ def _bounds(place: TopicPartition) -> tuple[int, int]:
 
 
 def _why_elsewhere(call: KafkaCall) -> Exception | None:
-    """Return the reason to send the client to another node, if there is one."""
+    """Return the error that redirects the client to another node, or None if this one can serve it."""
     context = call.context
     if not context.services.runner.is_open:
         return shutting_down()
     if context.raft_group.consensus.lacks_state or context.raft_group.consensus.lacks_files:
         return NotConfirmed("this node is still fetching its data")
     if context.raft_group.readiness.is_stale and context.raft_group.consensus.role is not Role.LEADER:
-        return NotConfirmed("this node is stale")  # the client turns to the leader, which never refuses it
+        # The client falls back to the leader, which always serves it.
+        return NotConfirmed("this node is stale")
     return None
 
 
 def _left_s(call: KafkaCall, wait_s: float) -> float:
-    """Return the rest of a wait. Long waits end on a grid: one wakeup then serves many idle consumers."""
+    """Return the remaining wait. Long waits are aligned, so that one wakeup serves many idle consumers."""
     until_s = call.began_s + wait_s
     if wait_s >= 10 * _GRID_S:
         until_s += -until_s % _GRID_S
@@ -128,7 +130,7 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
 
 
 async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
-    """Find the partitions. Return those whose error may only mean that this node lags."""
+    """Resolve the partitions, and return those whose error may only mean that this node lags."""
     elsewhere, doubtful, budget = _why_elsewhere(call), [], YieldBudget()
     for each in wanted:
         await budget.spend(_PARTITION_US)
@@ -141,16 +143,18 @@ async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
             if each.offset > each.bounds[1]:
                 doubtful.append(each)
         except Exception as error:  # noqa: BLE001 - each partition has its own outcome
-            each.error = error.with_traceback(None)  # thousands of frames would burden the collector
+            # Thousands of tracebacks would slow the garbage collector.
+            each.error = error.with_traceback(None)
             if depends_on_state(error) or isinstance(error, KafkaError):
                 doubtful.append(each)
     return doubtful
 
 
 async def _refuse_stale(call: KafkaCall, wanted: list[_Wanted]) -> None:
-    """Refuse, once, a member that has kept its position in a deleted topic through a rejoin.
+    """Return OFFSET_OUT_OF_RANGE once to a group member whose position belongs to a deleted topic.
 
-    Any other client may have chosen that offset, and a reset could make it skip records.
+    Only members are affected: another client may have chosen that offset, and a reset could make it skip
+    records.
     """
     positions, groups, budget = call.client.positions, call.context.raft_group.machine.groups, YieldBudget()
     for each in wanted:
@@ -167,7 +171,10 @@ async def _refuse_stale(call: KafkaCall, wanted: list[_Wanted]) -> None:
 
 
 def _committed_as_owner(call: KafkaCall, place: TopicPartition) -> list[int | None]:
-    """Return the offsets of the groups that assign a partition to the caller. A Fetch names no member."""
+    """Return the committed offsets of the groups that assign this partition to the caller.
+
+    A Fetch has no member id, so the caller is matched by client id and host.
+    """
     caller = call.client_id[:CLIENT_ID_LENGTH], call.client.host
     return [
         ownership.offset(place.number)
@@ -196,7 +203,7 @@ def _preferred_replica(call: KafkaCall, rack: str) -> int:
 
 
 async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s: float) -> int:
-    """Select the batches to send; return the room in the response."""
+    """Wait for records and select the batches to send. Return the response's size limit."""
     keys = {each.place.key for each in wanted if each.place is not None}
     while True:
         bytes_left = max(0, min(request["max_bytes"], MAX_BYTES, call.share()))
@@ -208,7 +215,7 @@ async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s:
 
 
 async def _select(call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_bytes: int) -> bool:
-    """Return whether the response should go now."""
+    """Select batches for each partition, and return whether to respond now."""
     size, rows, is_ready, budget = 0, 0, False, YieldBudget()
     reader, elsewhere = call.context.raft_group.reader, _why_elsewhere(call)
     for each in wanted:
@@ -222,14 +229,14 @@ async def _select(call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_b
             if each.offset == each.bounds[1] or rows >= _ROWS_MAX:
                 reader.check_offset(place, each.offset)
                 continue
-            call.caller.require(place.topic.name)  # it may have lost the right while it waited
+            call.caller.require(place.topic.name)  # the permission may have been revoked during the wait
             most = min(each.max_bytes, bytes_left - size)
             selected = await reader.select(place, each.offset, max(0, most))
         except Exception as error:  # noqa: BLE001 - as above
             each.error, is_ready = error, True
             continue
         is_ready = is_ready or selected.next_offset < each.bounds[1] or not selected.located
-        if not rows or selected.body_bytes <= most:  # the first batch goes whatever its size
+        if not rows or selected.body_bytes <= most:  # the first batch is sent regardless of its size
             each.selected = selected
             size += selected.size
             rows += len(selected.located) + 1

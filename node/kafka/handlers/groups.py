@@ -80,7 +80,7 @@ def _details(call: KafkaCall, group: Group, rebalancer: Rebalancer) -> Fields:
 
 
 def _opaque(call: KafkaCall, member: ClassicMember, rebalancer: Rebalancer) -> Fields:
-    """Return a member's metadata and assignment, unless they name a topic that the caller may not know of."""
+    """Return a member's metadata and assignment, unless they name a topic that the caller may not see."""
     metadata = member.protocols[rebalancer.protocol]
     if rebalancer.protocol_type == CONSUMER:
         named = {*subscribed_topics(metadata), *assigned_partitions(member.assignment)}
@@ -90,7 +90,7 @@ def _opaque(call: KafkaCall, member: ClassicMember, rebalancer: Rebalancer) -> F
 
 
 async def list_groups(call: KafkaCall, request: Fields) -> Fields:
-    """List the groups that the caller may know of. Clients ask every broker, so only the leader lists any."""
+    """List the groups that the caller may see. Clients ask every broker, so only the leader lists any."""
     manager, consensus = call.context.services.classic, call.context.raft_group.consensus
     if not await call.context.brokers.confirm() or (consensus.is_leader and not manager.is_ready):
         return {"error_code": ErrorCode.coordinator_load_in_progress}
@@ -112,7 +112,7 @@ async def delete_groups(call: KafkaCall, request: Fields) -> Fields:
 
     async def delete(name: str) -> None:
         manager = await coordinating(call, name)
-        if manager.rebalancer(name).members:  # those of a first rebalance are not replicated yet
+        if manager.rebalancer(name).members:  # the members of a first rebalance are not replicated yet
             raise KafkaError(ErrorCode.non_empty_group)
         await manager.replicated(name)
         await call.native(

@@ -1,4 +1,4 @@
-"""A request names several items, and each gets its own outcome, in the same order."""
+"""Helpers for requests with several items, each of which gets its own result or error."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _ITEM_US = 20
 
 
 async def outcome(work: Awaitable[Fields | None], area: Area, /, **names: object) -> Fields:
-    """Return the entry of one item: its names, and its result or error."""
+    """Run the work for one item, and return its response entry: `names`, plus the result or the error."""
     try:
         return {**names, **(await work or {})}
     except Exception as error:  # noqa: BLE001 - the table knows each, or logs it
@@ -28,7 +28,7 @@ async def by_partition(
     /,
     **unknown: int,
 ) -> list[Fields]:
-    """Return the entries of topics and their partitions; `unknown`: the fields beside an error."""
+    """Run `work` for each partition, and return the entries by topic. `unknown` has default field values."""
     budget, entries = YieldBudget(), []
     for topic in topics:
         partitions = []
@@ -54,7 +54,7 @@ class ReadBarrier:
         self._budget = YieldBudget()
 
     async def __call__(self) -> None:
-        """Raise NotConfirmed unless this node has everything that was acknowledged before the request."""
+        """Raise NotConfirmed unless this node has applied all writes acknowledged before the request."""
         await self._budget.spend(_ITEM_US)
         if self._is_confirmed is None:
             self._is_confirmed = await self._call.context.brokers.confirm()

@@ -15,13 +15,16 @@ _TIERED: Final = (-5, -6)  # nothing is in remote storage
 
 
 async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
-    """Answer each query; offset and timestamp are -1 if there is no such record."""
+    """Return each partition's start, end, or first offset at a timestamp; -1 if there is no such record.
+
+    The result is linearizable on every node.
+    """
     barrier, index = ReadBarrier(call), call.context.time_index
 
     async def locate(name: str, query: Fields) -> Fields | None:
         await barrier()
         place, timestamp = call.place(name, query["partition_index"]), query["timestamp"]
-        call.client.positions.forget(place)  # the client is choosing a new one
+        call.client.positions.forget(place)  # the client is choosing a new position
         if timestamp == _LATEST:
             return {"offset": place.partition.next_offset}
         if timestamp in (_EARLIEST, _EARLIEST_LOCAL):

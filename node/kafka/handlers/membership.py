@@ -28,12 +28,12 @@ from quorumlog.proto.methods import Method
 
 SESSION_MS: Final = range(1_000, 1_800_001)  # Kafka's maximum
 _GROUP, _TRANSACTION = 0, 1  # types of coordinators
-CLIENT_ID_LENGTH: Final = 100  # that a member keeps
+CLIENT_ID_LENGTH: Final = 100  # longer client ids are truncated
 _EVICTED_S: Final = 30.0
 
 
 async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
-    """Name the leader for every group."""
+    """Return the leader, which coordinates every group."""
     await call.context.brokers.confirm()
     kind, found = request.get("key_type", _GROUP), call.view.leader._asdict()
     if kind != _GROUP:
@@ -48,7 +48,10 @@ async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
-    """Return the keeper, if the caller may use the group and this node coordinates. Raises otherwise."""
+    """Return the group manager.
+
+    Raises unless the caller may use the group and this node is the coordinator.
+    """
     call.caller.require_group(name)
     manager, consensus = call.context.services.classic, call.context.raft_group.consensus
     if not manager.is_ready and consensus.leader_id == consensus.node_id:
@@ -58,13 +61,13 @@ async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
 
 
 def audit_operator(call: KafkaCall, name: str) -> None:
-    """Audit a change like a seek if the caller may administer the group but not consume in it."""
+    """Audit the request as a seek if the caller may administer the group but not join it."""
     if not call.caller.calling(Method.JOIN_GROUP).sees_group(name):
         call.caller.calling(Method.SEEK_GROUP).require_group(name)
 
 
 async def kafka_group(call: KafkaCall, name: str) -> Group:
-    """Return a group for Kafka consumers, created if there is none."""
+    """Return a group that Kafka consumers may use, creating it if necessary."""
     group = await group_named(
         call.context.raft_group, entry_pb2.CreateGroup(name=name), call.caller, PROPOSAL_S
     )
@@ -76,7 +79,7 @@ async def kafka_group(call: KafkaCall, name: str) -> Group:
 def current_member(
     call: KafkaCall, rebalancer: Rebalancer, request: Fields, generation: int
 ) -> ClassicMember:
-    """Return the member that a request names, if it is of this generation. Raises GroupError."""
+    """Return the member that a request names. Raises GroupError unless it is in this generation."""
     try:
         return rebalancer.current(*_member_of(request), generation)
     except GroupError:
@@ -86,13 +89,13 @@ def current_member(
 
 
 def was_evicted(call: KafkaCall, name: str) -> bool:
-    """Say whether the group has just refused the caller as a member, and it has not joined again."""
+    """Return whether the group recently rejected the caller as a member, and it has not rejoined since."""
     group, at_s = call.client.evicted
     return group == name and call.began_s < at_s + _EVICTED_S
 
 
 async def join_group(call: KafkaCall, request: Fields) -> Fields:
-    """Wait for the next generation."""
+    """Join a group, and wait for its next generation."""
     return await outcome(_join(call, request), GROUPS, member_id=request["member_id"])
 
 
@@ -128,7 +131,8 @@ async def _join(call: KafkaCall, request: Fields) -> Fields:
     joined: JoinResult = await waiter.outcome()
     if was_evicted(call, name):
         call.client.evicted = "", -math.inf
-    # Before version 9 a static leader that has come back can only be kept from assigning by naming another.
+    # Before version 9, naming another leader is the only way to stop a rejoining static leader from
+    # assigning.
     hides_lead = joined.keeps_assignment and joined.members and call.version < 9
     members = [] if hides_lead else joined.members
     return {
@@ -194,7 +198,7 @@ async def _sync(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def heartbeat(call: KafkaCall, request: Fields) -> Fields | list[bytes]:
-    """Renew a member's session, and tell it of a rebalance."""
+    """Renew a member's session, and report a rebalance in progress."""
 
     async def beat() -> None:
         manager = await coordinating(call, request["group_id"])
@@ -211,7 +215,7 @@ def _alive(kind: Any, throttled_ms: int) -> bytes:
 
 
 async def leave_group(call: KafkaCall, request: Fields) -> Fields:
-    """Remove members. Before version 3 the request names one, and its error is that of the response."""
+    """Remove members. Before version 3 the request has one member, whose error is the response's error."""
 
     async def leave() -> Fields:
         name, members = request["group_id"], []

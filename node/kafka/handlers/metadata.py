@@ -1,4 +1,4 @@
-"""Metadata and the other descriptions of topics and brokers."""
+"""Metadata, DescribeCluster and DescribeTopicPartitions, with the caller's authorized operations."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _NO_ID: Final = bytes(16)
 
 
 async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
-    """Describe the brokers, and some or all topics. Topics may be created on the way."""
+    """Describe the brokers and the requested topics, auto-creating topics if that is enabled."""
     is_confirmed = await call.context.brokers.confirm()
     asked = request["topics"]
     found: list[Topic | Fields] = []
@@ -59,7 +59,7 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
 async def _find(
     call: KafkaCall, name: str | None, topic_id: bytes, *, is_confirmed: bool, creates: bool
 ) -> Topic | Fields:
-    """Return a topic, or its entry with an error."""
+    """Return a topic, or its response entry with an error code."""
     try:
         if name and topic_id == _NO_ID:
             return await _named(call, name, creates and is_confirmed)
@@ -91,7 +91,7 @@ async def _named(call: KafkaCall, name: str, creates: bool) -> Topic:
 def _encoded(
     kind: Any, name: str, topic_id: bytes, count: int, is_internal: bool, operations: int, view: ClusterView
 ) -> bytes:
-    """Return one topic of a Metadata response. Its partitions differ only in their numbers."""
+    """Encode one topic of a Metadata response. Its partitions differ only in their numbers."""
     rest = encode(fields_of(kind)["partitions"].struct, _partition(0, view))[_INDEX.size :]
     partitions = b"".join([_INDEX.pack(0, number) + rest for number in range(count)])
     topic = {

@@ -26,7 +26,7 @@ from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.reason import Reason
 
-# The group or its members have changed between the checks here and the command.
+# Error codes for a group that changed between validation and applying the commit.
 _OVERTAKEN: Final = {
     **GROUPS,
     Reason.GROUP_NOT_EMPTY: ErrorCode.unknown_member_id,
@@ -36,7 +36,7 @@ _OVERTAKEN: Final = {
 
 class _Commit(NamedTuple):
     offset: service_pb2.GroupOffset
-    deletes: bool  # a negative offset, which Kafka would store and then read as none
+    deletes: bool  # the offset is negative, which Kafka treats as no committed offset
 
 
 async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
@@ -81,7 +81,7 @@ async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
-    """Return the replicated member id and generation of the caller; zeros for one outside the group."""
+    """Return the caller's replicated member id and generation, or zeros if it is not a member."""
     name, generation = request["group_id"], request["generation_id_or_member_epoch"]
     manager = await coordinating(call, name)
     rebalancer, group = manager.rebalancer(name), call.context.raft_group.machine.groups.named(name)
@@ -90,7 +90,7 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
         return 0, 0
     member = current_member(call, rebalancer, request, generation)
     rebalancer.check_commit(member, manager.now_s())
-    # Its generation may be a later one that never got an assignment: it still has that of the replicated one.
+    # The member may be in a newer generation that has no assignment yet. Its replicated one still applies.
     for each in group.members.values() if group is not None else ():
         if each.kafka_id == member.kafka_id and group is not None and group.classic is not None:
             return each.member_id, group.classic.number
@@ -100,7 +100,7 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
 async def _commit(call: KafkaCall, request: Fields, commits: list[_Commit]) -> None:
     raft_group = call.context.raft_group
     group = await kafka_group(call, request["group_id"])
-    if not group.is_classic and not group.topics:  # new: its offsets follow Kafka's rules
+    if not group.is_classic and not group.topics:  # a new group: make it a Kafka group
         empty = entry_pb2.SyncGroup(group_id=group.group_id, generation=group.classic)
         await propose_one(raft_group, entry_pb2.Operation(sync_group=empty), PROPOSAL_S)
     member_id, generation = await _committer(call, request)
@@ -126,7 +126,7 @@ async def _commit(call: KafkaCall, request: Fields, commits: list[_Commit]) -> N
 
 
 async def offset_fetch(call: KafkaCall, request: Fields) -> Fields:
-    """Return committed offsets; -1 only if it is certain that there is none."""
+    """Return committed offsets. An offset is -1 only if it is certain that none was committed."""
     barrier = ReadBarrier(call)
     groups = [
         await outcome(_committed(call, each, barrier), GROUPS, group_id=each["group_id"])
@@ -134,7 +134,7 @@ async def offset_fetch(call: KafkaCall, request: Fields) -> Fields:
     ]
     if "groups" in request:
         return {"groups": groups}
-    if call.version < 2 and "topics" not in groups[0]:  # no error for the whole response yet
+    if call.version < 2 and "topics" not in groups[0]:  # these versions have no top-level error code
         entry = {"committed_offset": -1, "metadata": "", "error_code": groups[0]["error_code"]}
         return {"topics": [_entries(each, entry) for each in request["topics"]]}
     return groups[0]

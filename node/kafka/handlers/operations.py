@@ -24,16 +24,16 @@ _CLUSTER: Final = {
 
 
 def topic_operations(caller: Caller, name: str) -> int:
-    """Return what the caller may do with a topic."""
+    """Return the caller's authorized operations on a topic, as Kafka ACL bits."""
     return sum(bits for method, bits in _TOPIC.items() if caller.calling(method).sees(name))
 
 
 def group_operations(caller: Caller, name: str) -> int:
-    """Return what the caller may do with a group."""
+    """Return the caller's authorized operations on a group, as Kafka ACL bits."""
     return sum(bits for method, bits in _GROUP.items() if caller.calling(method).sees_group(name))
 
 
 def cluster_operations(caller: Caller) -> int:
-    """Return what the caller may do with the cluster."""
+    """Return the caller's authorized operations on the cluster, as Kafka ACL bits."""
     granted = sum(bits for method, bits in _CLUSTER.items() if caller.calling(method).sees("*"))
     return granted | _DESCRIBE | _DESCRIBE_CONFIGS

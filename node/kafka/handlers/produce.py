@@ -1,7 +1,7 @@
 """Produce and InitProducerId.
 
-A Produce request is begun without a task if nothing has to be waited for, and answered by callback. Every
-`acks` waits for a majority's fsync; 0 only drops the response.
+A Produce request that needs no waiting starts without a task, and responds from a callback. Every `acks`
+value waits for a majority's fsync; 0 only suppresses the response.
 """
 
 from __future__ import annotations
@@ -42,16 +42,19 @@ from quorumlog.raft.base.proposal import Committed
 
 NO_TRANSACTIONS: Final = "quorumlog does not support Kafka transactions: do not set transactional.id"
 
-_QUICK_BATCHES: Final = 64  # that are checked without yielding to the event loop
+_QUICK_BATCHES: Final = 64  # at most this many are validated without yielding to the event loop
 _CHECK_US: Final = 30
 _RESULT: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
 _INT32, _INT64, _PAIR = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">ii")
 
-_Outcome: TypeAlias = AppendRequest | Committed | Exception  # an AppendRequest: it is yet to be proposed
+_Outcome: TypeAlias = AppendRequest | Committed | Exception  # an AppendRequest has not been proposed yet
 
 
 class ProduceHandler:
-    """One Produce request. `respond` is called once: with the response, or whether `acks=0` has succeeded."""
+    """Handles one Produce request.
+
+    It calls `respond` once: with the response or, for `acks=0`, with whether the write succeeded.
+    """
 
     def __init__(
         self, call: KafkaCall, request: Fields, respond: Callable[[list[bytes] | bool], None]
@@ -70,7 +73,7 @@ class ProduceHandler:
         self._left = 0
 
     def begin_now(self) -> bool:
-        """Check and propose the batches. False: nothing was done, and `begin` has to take the request."""
+        """Validate and propose the batches without waiting. Return False if `begin` is needed instead."""
         consensus = self._raft_group.consensus
         if len(self._given) > _QUICK_BATCHES or not consensus.is_leader:
             return False
@@ -84,7 +87,7 @@ class ProduceHandler:
         return True
 
     async def begin(self) -> None:
-        """As `begin_now`, after waiting for an election, for room, or for decoded records."""
+        """Like `begin_now`, but wait for an election, for buffer space or for decoding if necessary."""
         call, budget = self._call, YieldBudget()
         is_confirmed = not self._raft_group.consensus.is_leader and await call.context.brokers.confirm()
         checked = []
@@ -135,7 +138,8 @@ class ProduceHandler:
         timeout_ms = self._request["timeout"]
         timeout_s = timeout_ms / 1000 if timeout_ms > 0 else call.context.config.limits.produce_timeout_s
         call.charge(WRITING, self._size)
-        for _, each in self._given:  # these views keep the whole frame, which no limit counts any more
+        for _, each in self._given:
+            # These memoryviews would keep the whole frame in memory, outside any limit.
             del each["records"]
         self._left = len(self._outcomes) + 1
         for position, append in enumerate(self._outcomes):
@@ -229,7 +233,7 @@ def _result(outcome: _Outcome) -> int | Fields:
 
 
 async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:
-    """Give a new producer id. As in Kafka, a producer that names its present one gets another."""
+    """Allocate a producer id. As in Kafka, a producer that sends its current id also gets a new one."""
     refused = {"producer_id": -1, "producer_epoch": -1}
     if request["transactional_id"] is not None:
         return refused | {"error_code": ErrorCode.transactional_id_authorization_failed}

@@ -21,14 +21,14 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 
 _DEFAULT: Final = -1  # partitions or replication factor
-_CREATIONS_MAX: Final = 10_000  # in a request; the response lists all configs of each
+_CREATIONS_MAX: Final = 10_000  # per request; the response lists all configs of each topic
 _END: Final = -1  # an offset in DeleteRecords
 
 pb = service_pb2
 
 
 async def create_topics(call: KafkaCall, request: Fields) -> Fields:
-    """Create topics. Every voter has every partition, whatever replicas a request asks for."""
+    """Create topics. Every voter stores every partition, regardless of the requested replicas."""
     repeated, barrier = _repeated(request["topics"]), ReadBarrier(call)
 
     async def create(topic: Fields) -> Fields:
@@ -121,7 +121,7 @@ async def delete_topics(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def create_partitions(call: KafkaCall, request: Fields) -> Fields:
-    """Add partitions: as in Kafka also to a compacted topic, but not to one with key guards."""
+    """Add partitions. As in Kafka this is allowed for compacted topics, but not for those with key guards."""
     repeated, barrier = _repeated(request["topics"]), ReadBarrier(call)
 
     async def grow(given: Fields) -> None:
@@ -147,7 +147,7 @@ async def create_partitions(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def delete_records(call: KafkaCall, request: Fields) -> Fields:
-    """Move the starts of partitions."""
+    """Advance the start offsets of partitions."""
     barrier = ReadBarrier(call)
 
     async def trim(name: str, given: Fields) -> Fields:

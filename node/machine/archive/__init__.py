@@ -1,4 +1,4 @@
-"""What is archived of topics, and what must leave the log.
+"""The state of archive files and redactions.
 
-Redactions -> Archives -> topics
+Redactions depends on Archives, which depends on Topics.
 """

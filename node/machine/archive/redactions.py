@@ -44,7 +44,7 @@ class RedactedRecords(NamedTuple):
 
     @property
     def key_index(self) -> int:
-        """Files from before this entry may have an older key; 0 if no rewrite was requested."""
+        """The raft index before which files may use an older key; 0 if no rewrite was requested."""
         return next((each.raft_index for each in (self.oldest, self) if each.changes_key), 0)
 
 
@@ -74,11 +74,11 @@ class Redactions(Part):
 
     @property
     def count(self) -> int:
-        """How many records are hidden, and may still be on a disk."""
+        """The number of redacted records that may still be on disk."""
         return sum(len(offsets) for topic in self.topics.values() for offsets in topic.offsets.values())
 
     def hidden(self, topic_id: int, partition: int) -> Sequence[int]:
-        """Return the offsets of a partition that no one may read, ascending."""
+        """Return a partition's redacted offsets, ascending."""
         topic = self.topics.get(topic_id)
         return () if topic is None else topic.offsets.get(partition, ())
 
@@ -110,7 +110,7 @@ class Redactions(Part):
             self.deleted_before = self.deleted_ms = 0
 
     def needs_snapshot_after(self, base: int) -> bool:
-        """Return whether a purge may have to start the log after this segment."""
+        """Return whether this segment needs a snapshot after it, because a purge may start the log there."""
         oldest = 1 if self._level.level >= CLEANER_LEVEL else base
         return bool(self.topics) or self.deleted_before >= oldest
 
@@ -171,7 +171,7 @@ class Redactions(Part):
             return Refused(
                 Reason.BAD_REQUEST, f"{place}: offsets: expected {expected}, got {[*change.offsets][:5]}"
             )
-        # From level 3 on, the values of one key may go beyond the limit.
+        # From level 3 on, redacting all values of one key may exceed the limit.
         if self.count + (1 if is_level_3 else len(change.offsets)) > MAX_OFFSETS:
             problem = f"{self.count} redacted records await erasure from disk; the limit is {MAX_OFFSETS}"
             return table_full("redactions", problem)

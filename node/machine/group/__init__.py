@@ -1,24 +1,22 @@
 """Consumer groups: partition assignments and committed offsets.
 
-    groups.py       Groups: all of them by id and name; create, configure, delete
+    groups.py       Groups: the table of all groups; create, configure, delete
     memberships.py  Memberships: join_group, leave_group
     assignments.py  Assignments: assign_partitions, take_partitions
     offsets.py      GroupOffsets: commit_offsets, seek_group
     classic.py      Generations: sync_group, for Kafka consumers
-    settles.py      Settles: settle
+    job_acks.py     JobAcks: settle, which acknowledges or fails a queue's jobs
 
-    group.py        Group: members, partitions and events of one group
-    topic_change.py TopicChange: the deletion or growth of a topic, which idle groups defer
-    member.py       Member
-    ownership.py    Ownership: owner, assignment and offset of each partition of a topic
-    settled.py      Settled: what is done above a queue's offset, and what has failed
+    group.py        Group: the members, partitions and events of one group
+    ownership.py    Ownership: the owner, assignment and offset of each partition of a topic
+    settled.py      Settled: the done and failed records above a queue's offset
 
-Nothing here decides assignments or timeouts: the coordinator does (node/service/group), and
-proposes the outcome together with what it saw. The machine refuses it if that has changed since.
+Nothing here decides assignments or timeouts. The coordinator does (node/service/group), and proposes each
+decision together with the state that it was based on. The machine refuses it if that state has changed.
 
 An assignment is identified by its *grant*, the stamp of the entry that made it. A commit names the grant, so
 a late commit from a member that has lost the partition is refused.
 
-In a *queue* the members share each partition record by record. Only the leader tracks the jobs in flight;
-the log has the outcomes.
+In a *queue* the members share each partition record by record. Only the leader tracks the jobs in flight; the
+log has the outcomes.
 """

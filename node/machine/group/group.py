@@ -1,4 +1,4 @@
-"""Group: the members, partitions and events of one consumer group."""
+"""One consumer group: its members, partitions and events."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ MAX_REASON_BYTES: Final = 200
 
 
 class Event(NamedTuple):
-    """One change of a group: `quorumlog group explain` prints them."""
+    """One change of a group, as `quorumlog group explain` prints it."""
 
     time_ms: int
     stamp: int
     kind: str  # joined, left, assigned, asked back, taken, sought, moved past a gap, ...
     member_id: int = 0
     topic_id: int = 0
-    partition: int = 0  # the first
-    partitions: int = 0  # how many
+    partition: int = 0  # the first affected partition
+    partitions: int = 0  # the number of affected partitions
     reason: str = ""
 
 
@@ -38,7 +38,7 @@ class FrozenGroup:
     __slots__ = ("_content",)
 
     def __init__(self, head: entry_pb2.GroupState, topics: dict[int, Ownership]) -> None:
-        """`head`: the state without the partitions."""
+        """`head` is the group's state without its partitions."""
         self._content: tuple[entry_pb2.GroupState, dict[int, Ownership]] | bytes = head, topics
 
     def fragment(self) -> bytes:
@@ -56,7 +56,7 @@ class FrozenGroup:
 
 
 class PatchedGroup(NamedTuple):
-    """A frozen group and the topic changes since, which the thread that encodes a snapshot applies."""
+    """A frozen group plus later topic changes, which are applied in the thread that encodes the snapshot."""
 
     base: FrozenGroup
     changes: tuple[TopicChange, ...]
@@ -84,7 +84,7 @@ class Group:
       operation or snapshot depends on when a node does that.
     """
 
-    group_id: int  # stamp
+    group_id: int  # the stamp of its creation
     name: str
     kind: entry_pb2.GroupKind
     settings: entry_pb2.GroupSettings
@@ -97,12 +97,14 @@ class Group:
     stored_topics: dict[int, Ownership] = field(default_factory=dict)  # without the deferred changes
     deferred: tuple[TopicChange, ...] = ()
     history: tuple[tuple[Any, ...], ...] = ()  # events as plain tuples, which the garbage collector skips
-    classic: entry_pb2.Generation | None = None  # the last one of Kafka consumers; replaced, never changed
-    frozen: FrozenGroup | PatchedGroup | None = None  # without the deferred changes; None after any other
+    # The last generation of Kafka consumers; replaced, never modified.
+    classic: entry_pb2.Generation | None = None
+    # Without the deferred changes; any other change resets it to None.
+    frozen: FrozenGroup | PatchedGroup | None = None
 
     @property
     def topics(self) -> dict[int, Ownership]:
-        """Its partitions, ascending by topic id."""
+        """The group's partitions, ascending by topic id."""
         if self.deferred:
             self.catch_up()
         return self.stored_topics
@@ -114,7 +116,7 @@ class Group:
 
     @property
     def events(self) -> list[Event]:
-        """Its latest events, oldest first."""
+        """The group's latest events, oldest first."""
         return list(map(Event._make, self.history))
 
     def catch_up(self) -> None:
@@ -143,7 +145,7 @@ class Group:
         return next((member for member in self.members.values() if member.uuid == uuid), None)
 
     def instance(self, instance_id: str) -> Member | None:
-        """Return the member of that instance id."""
+        """Return the static member with this instance id."""
         if not instance_id:
             return None
         return next((each for each in self.members.values() if each.instance_id == instance_id), None)
@@ -166,15 +168,16 @@ class Group:
 
     @property
     def partition_count(self) -> int:
-        """How many partitions it keeps."""
+        """The number of partitions that the group tracks."""
         return sum(map(len, self.topics.values()))
 
     def lag(self, topic: Topic) -> list[int]:
-        """Return how many records of each partition of a topic are not done."""
+        """Return the group's lag in each partition of a topic."""
         ownership = self.topics[topic.topic_id]
         offsets = map(ownership.offset, range(len(ownership)))
         lags = [
-            max(0, each.next_offset - max(each.start_offset, offset or 0))  # a classic group's may be outside
+            # A classic group's offset may be out of range.
+            max(0, each.next_offset - max(each.start_offset, offset or 0))
             for each, offset in zip(topic.partitions, offsets, strict=True)
         ]
         if self.is_classic:  # without a commit, only the consumer knows where it began
@@ -189,7 +192,7 @@ class Group:
         self.generation += 1
 
     def add_event(self, context: Context, kind: str, member_id: int = 0, **details: int | str) -> None:
-        """Add an event; `details`: the other fields of Event."""
+        """Add an event. `details` are the other fields of Event."""
         reason = str(details.pop("reason", ""))
         shortened = reason.encode()[:MAX_REASON_BYTES].decode(errors="ignore")
         place = {name: int(value) for name, value in details.items()}
@@ -236,7 +239,7 @@ class Group:
     def of(cls, state: entry_pb2.GroupState) -> Group:
         """Return the group that a snapshot describes."""
         settings = entry_pb2.GroupSettings()
-        settings.CopyFrom(state.settings)  # the state is large, and its parts keep all of it
+        settings.CopyFrom(state.settings)  # copy it: a reference would keep the whole snapshot in memory
         made = cls(
             state.group_id,
             state.name,

@@ -53,7 +53,8 @@ class Groups(Part):
         self._unencoded: dict[int, Group] = {}  # idle groups that changed since encode_idle()
         self._totals = Totals()
         self._changed: dict[int, bool] = {}  # since take_changed()
-        # What queues have settled, in order. Collected only while a leader's dispatchers listen.
+        # The queues' acknowledgements, in order. They are collected only while a leader's dispatchers need
+        # them.
         self.settles: list[entry_pb2.Settle] | None = None
 
     def _check(self) -> None:
@@ -147,7 +148,7 @@ class Groups(Part):
         self._changed[group.group_id] = moves or self._changed.get(group.group_id, False)
 
     def take_changed(self) -> dict[int, bool]:
-        """Return the groups that changed, or were deleted, since the last call, by id; True: see change()."""
+        """Return the ids of the groups changed or deleted since the last call, with their `moves` flags."""
         changed = self._changed
         if changed:
             self._changed = {}
@@ -224,7 +225,7 @@ class Groups(Part):
                 self.change(group)
 
     def _change_topic(self, readers: Mapping[int, Group], change: TopicChange) -> None:
-        """Apply a change to the active readers. Idle ones defer it: there may be too many for one turn."""
+        """Apply a topic change to the active groups. Idle groups defer it, since there may be very many."""
         if not readers:
             return
         before = len(next(iter(readers.values())).topics[change.topic_id])
@@ -246,7 +247,8 @@ class Groups(Part):
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """Advance each offset whose record was deleted to the first retained one, or stop the group.
 
-        In a table beyond the limits of level 3 that would stall every trim, so idle groups wait for wake().
+        With more groups than level 3 allows, this would stall every trim, so idle groups defer it until
+        wake().
         """
         is_large = self._level.level >= CAPACITY_LEVEL and (
             len(self) > LEVEL_3_GROUPS or self.usage.partitions > LEVEL_3_PARTITIONS
@@ -254,7 +256,10 @@ class Groups(Part):
         self._lift_groups(self.active() if is_large else self, topic_ids, context)
 
     def wake(self, group: Group, context: Context, topic_ids: Collection[int] = ()) -> None:
-        """Apply the trims that an idle group has missed, before it is used; by default, of all its topics."""
+        """Apply the trims that an idle group has deferred, by default for all its topics.
+
+        Call it before use.
+        """
         if group.is_idle and self._level.level >= CAPACITY_LEVEL:
             self._lift_groups([group], topic_ids or group.topics, context)
 
@@ -338,7 +343,7 @@ class Groups(Part):
         if creation.kind not in (
             entry_pb2.GROUP_ORDERED,
             entry_pb2.GROUP_QUEUE,
-        ):  # sync_group makes classic ones
+        ):  # only sync_group creates classic groups
             return Refused(
                 Reason.UNSUPPORTED, f"group {name}: kind {creation.kind} is not supported by this version"
             )

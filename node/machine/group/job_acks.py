@@ -121,7 +121,7 @@ class JobAcks(Part):
         return RecordsSettled(offset)
 
     def _count(self, settle: entry_pb2.Settle, found: _Finding, count: int, context: Context) -> None:
-        """Account for records that no member completed."""
+        """Count the records that were given up, as dead or as expired."""
         if settle.given_up == entry_pb2.EXPIRED:
             found.ownership.expired += count
         else:

@@ -8,9 +8,9 @@ from quorumlog.proto import entry_pb2
 
 
 class Member(NamedTuple):
-    """An immutable group member: snapshots that are being written refer to it."""
+    """One consumer in a group. It is immutable, because snapshots that are being written refer to it."""
 
-    member_id: int  # stamp
+    member_id: int  # the stamp of its join
     uuid: bytes
     instance_id: str
     client_id: str
@@ -33,13 +33,13 @@ class Member(NamedTuple):
 
     @property
     def size(self) -> int:
-        """How many characters it names."""
+        """The total length of the member's strings."""
         texts = *self.topics, *self.globs, self.client_id, self.identity, self.host, self.kafka_id
         return sum(map(len, texts)) + len(self.metadata) + len(self.assignment)
 
     @property
     def subscription(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """The topics that it wants to read: names and patterns."""
+        """The subscribed topic names and patterns."""
         return self.topics, self.globs
 
     @classmethod
@@ -79,5 +79,5 @@ class Member(NamedTuple):
         )
 
     def to_state(self) -> entry_pb2.GroupMember:
-        """Return its form in a snapshot."""
+        """Return the member's snapshot form."""
         return entry_pb2.GroupMember(**self._asdict())

@@ -90,7 +90,7 @@ class Memberships(Part):
         return MemberJoined(member.member_id, group.epoch)
 
     def _make_ordered(self, group: Group, context: Context) -> None:
-        """Hand a classic group without members to native consumers, whose offsets must be readable."""
+        """Convert an empty classic group to a native one, whose offsets must be within their partitions."""
         group.kind = entry_pb2.GROUP_ORDERED
         for topic in filter(None, map(self._topics.with_id, group.topics)):
             ownership = group.topics[topic.topic_id]

@@ -178,13 +178,13 @@ class GroupOffsets(Part):
         return GroupSought(context.stamp)
 
     def _kept_steps(self, group: Group, topics: _Offsets) -> list[_Step]:
-        """Return the offsets of a request, and add their topics to the group."""
+        """Return the offsets in a request, and add their topics to the group."""
         steps = list(_steps(topics))
         self._groups.add_topics(group, dict.fromkeys(step.topic_id for step in steps))
         return steps
 
     def _readable(self, step: _Step) -> int:
-        """Return the offset, or the first one that can still be read."""
+        """Return the offset, or the partition's start offset if that is higher."""
         topic = self._topics.with_id(step.topic_id)
         assert topic is not None, f"topic {step.topic_id} was checked"
         return max(step.offset, topic.partitions[step.partition].start_offset)

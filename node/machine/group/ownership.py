@@ -88,7 +88,7 @@ class Ownership:
         return copied
 
     def to_state(self, topic_id: int) -> entry_pb2.GroupPartitions:
-        """Return its form in a snapshot."""
+        """Return the snapshot form."""
         columns = {name: getattr(self, name).tolist() for name in _COLUMNS}
         return entry_pb2.GroupPartitions(
             topic_id=topic_id,
@@ -105,7 +105,7 @@ class Ownership:
 
     @classmethod
     def of(cls, state: entry_pb2.GroupPartitions) -> Ownership:
-        """Return what a snapshot describes."""
+        """Load an instance from its snapshot form."""
         made = cls(0)
         for name in _COLUMNS:
             setattr(made, name, array("Q", getattr(state, name)))

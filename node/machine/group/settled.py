@@ -21,9 +21,9 @@ class Failure(NamedTuple):
 
 
 class Settled:
-    """Runs of done records, and failures. A pending record pins one run, however many done ones follow.
+    """The runs of done records, and the failed records. Any number of consecutive done records take one run.
 
-    - Runs are ascending, and do not touch; the first one begins above the queue's offset.
+    - Runs are ascending and not adjacent. The first one begins above the queue's offset.
     - No record is both done and failed.
     """
 
@@ -52,7 +52,7 @@ class Settled:
         return sum(self._ends) - sum(self._firsts)
 
     def count_below(self, offset: int) -> int:
-        """Return how many records below this one are done."""
+        """Return the number of done records below this offset."""
         return sum(min(end, offset) - first for first, end in self.runs if first < offset)
 
     def is_done(self, offset: int) -> bool:
@@ -85,19 +85,19 @@ class Settled:
         self._forget_failures(*run)
 
     def advance(self, offset: int) -> int:
-        """Return the first offset from this one on that is not done; no run below it is kept."""
+        """Return the first offset from this one on that is not done, and discard the runs below it."""
         reached = self.done_until(offset)
         below = bisect_right(self._firsts, offset)
         del self._firsts[:below], self._ends[:below]
         return reached
 
     def lift(self, start: int) -> int:
-        """Like `advance`, from the first readable offset: the records below it were deleted."""
+        """Like `advance`, but from a new start offset, below which the records were deleted."""
         self._forget_failures(0, start)
         return self.advance(start)
 
     def fail(self, offset: int, failure: Failure) -> None:
-        """Record a failure, if it is the next one of a record that is not done."""
+        """Record a failed attempt, unless the record is done or this is not its next attempt."""
         known = self.failed.get(offset)
         if not self.is_done(offset) and failure.attempts == (known.attempts if known else 0) + 1:
             self.failed[offset] = failure
@@ -107,14 +107,14 @@ class Settled:
         return Settled(self.runs, self.failed.items())
 
     def to_state(self, offset: int) -> entry_pb2.SettledRecords:
-        """Return its form in a snapshot; `offset`: the queue's."""
+        """Return the snapshot form. `offset` is the queue's offset."""
         return entry_pb2.SettledRecords(
             runs=lengths_of(offset, self.runs), failed=failed_records(self.failed.items())
         )
 
     @classmethod
     def of(cls, state: entry_pb2.SettledRecords, offset: int) -> Settled:
-        """Return what a snapshot describes."""
+        """Load an instance from its snapshot form."""
         failed = [
             (each.offset, Failure(each.attempts, each.delay_ms, each.since_ms)) for each in state.failed
         ]
@@ -129,13 +129,13 @@ class Settled:
 
 
 def runs_of(first: int, lengths: Sequence[int]) -> Iterator[Run]:
-    """Yield the runs that are done; `lengths`: done, not done, done, ... from `first` on."""
+    """Decode runs of done records. `lengths` alternate between done and not done, starting at `first`."""
     bounds = list(accumulate(lengths, initial=first))
     return (run for number, run in enumerate(pairwise(bounds)) if number % 2 == 0 and run[0] < run[1])
 
 
 def lengths_of(offset: int, runs: Iterable[Run]) -> list[int]:
-    """Return runs as lengths: not done, done, not done, ... from `offset` on."""
+    """Encode runs as lengths that alternate between not done and done, starting at `offset`."""
     lengths = []
     for first, end in runs:
         lengths += [first - offset, end - first]

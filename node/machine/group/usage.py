@@ -35,7 +35,10 @@ class Usage(NamedTuple):
 
 
 class Totals:
-    """Recounts changed groups on demand, which keeps counting out of offset commits."""
+    """Running totals over all groups, so that checking a limit does not visit every group.
+
+    Changed groups are recounted on demand, which keeps counting out of offset commits.
+    """
 
     def __init__(self, groups: Iterable[Group] = ()) -> None:
         # By field of Usage, then by group id. Dictionaries of integers cost the garbage collector nothing.

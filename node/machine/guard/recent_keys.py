@@ -18,7 +18,8 @@ from quorumlog.node.machine.part import Part, Parts
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.offset_index import PartitionKey
 
-KEYS_MAX: Final = 65_536  # of all partitions: about 7 MB. It decides results: a change needs a feature level
+# Across all partitions: about 7 MB. Results depend on it, so a change needs a feature level.
+KEYS_MAX: Final = 65_536
 
 
 def key_hash(key: bytes | None, secret: bytes) -> int:

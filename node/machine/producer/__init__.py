@@ -1,7 +1,7 @@
-"""Producers: their streams without duplicates, their names, their transactions.
+"""Idempotent producers, their names and their transactions.
 
-producers.py     Producers: all of them by id and name; open_producer, forget_producers
-transactions.py  Transactions: the operation that makes a command one, and finds repeats
-
-producer.py      Producer: its streams, mark and last transaction
+producers.py     the table of all producers; open_producer, forget_producers
+producer.py      one producer: its streams, its mark and its last transaction
+transactions.py  the operation that makes a command a transaction, and deduplicates it
+kafka.py         the sequence rules for Kafka producers
 """

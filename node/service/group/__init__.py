@@ -1,13 +1,14 @@
 """Consumer groups and queues on a node. Their replicated state is in node/machine/group.
 
-    coordinator.py        Coordinator: expires members and assigns partitions; no I/O
-    assignors.py          the assignment strategies
-    readers.py            which members read which topics
-    expiry.py             which groups and producer names have been unused for too long
-    keeper.py             GroupManager: runs the coordinator on the leader and proposes its decisions
-    session.py            a member's Join stream; member_partitions.py: its assignments and commits
-    service.py            GroupService: the unary requests; requests.py checks them
-    queue/                groups whose members get single jobs instead of partitions
+    coordinator.py   Coordinator: expires members and assigns partitions; no I/O
+    assignors.py     the assignment strategies
+    subscribers.py   which members subscribe to which topics
+    expiry.py        which groups and producer names have been unused for too long
+    manager.py       GroupManager: runs the coordinator on the leader and proposes its decisions
+    session.py       a member's Join stream; member_partitions.py: its assignments and commits
+    service.py       GroupService: the unary requests; requests.py validates them
+    classic/         groups of Kafka consumers
+    queue/           groups whose members get single jobs instead of partitions
 
 The state machine validates every decision. The coordinator's state is lost with the leadership, and the next
 leader starts with full leases, which can only prolong a membership.

@@ -1,7 +1,7 @@
-"""Assignors: distribute the partitions of topics among the members of a group.
+"""Assignors distribute the partitions of topics among the members of a group.
 
-sticky   as even as may be, with the fewest moves
-range    equal partition numbers of several topics go to one member: for joins by key
+sticky   balances the partitions with the fewest moves
+range    assigns the same partition of several topics to one member, for joins by key
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ class _Loads:
 
 
 def _even_out(owners: Owners, loads: _Loads) -> None:
-    """Move partitions from members with many to members with few, until no move helps."""
+    """Move partitions from the most loaded members to the least loaded, while that improves the balance."""
     by_load = sorted(owners, key=lambda place: (-loads.of[owners[place]], place))
     has_moved = True
     while has_moved:

@@ -49,7 +49,7 @@ class LeaseClock:
         self._now = 0.0
 
     def __call__(self) -> float:
-        """Return the seconds since it was made."""
+        """Return the seconds since the clock was created."""
         seen = self._clock()
         self._now += min(max(0.0, seen - self._seen), _STEP_S_MAX)
         self._seen = seen
@@ -93,7 +93,7 @@ class Coordinator:
                 self._looks[group.group_id] = now_s
 
     def on_heartbeat(self, member: Member, now_s: float) -> None:
-        """Note that a member is alive."""
+        """Renew a member's lease."""
         self._leases[member.member_id] = now_s + member.lease_ms / 1000
 
     def on_poll_delay(self, group_id: int, member: Member, busy_ms: int, now_s: float) -> bool:
@@ -135,7 +135,7 @@ class Coordinator:
 
     @property
     def next_s(self) -> float:
-        """When a group is due next."""
+        """The time at which the next group is due for evaluation."""
         return min(self._looks.values(), default=float("inf"))
 
     def due(self, now_s: float) -> list[int]:
@@ -240,7 +240,7 @@ class Coordinator:
         return entry_pb2.Operation(assign_partitions=assignment)
 
     def _settles_s(self, group: Group) -> float:
-        """Return when an assignment may be made: soon after the last change, not too late after the first."""
+        """Return when to assign: shortly after the last change, but with a bounded delay after the first."""
         _, last_s = self._epochs[group.group_id]
         return min(last_s + GATHER_S, self._unsettled[group.group_id] + GATHER_S_MAX)
 
@@ -294,7 +294,7 @@ def _take(
 
 
 def _able(group: Group, topic_id: int, members: list[int], stalled: Collection[int]) -> list[int]:
-    """Return a topic's readers that are polling, or else those that own partitions."""
+    """Return a topic's subscribers that are polling or, if none is, those that own partitions."""
     owners = group.topics[topic_id].owners if topic_id in group.topics else ()
     able = [member for member in members if member not in stalled]
     return able or [member for member in members if member in owners] or members

@@ -27,7 +27,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import Corrupt
 
-logger = logging.getLogger("quorumlog.node.service.group.keeper")  # operators filter by this name
+logger = logging.getLogger("quorumlog.node.service.group.keeper")  # stable in log output
 
 _CONFIRM_S: Final = 5.0
 _STEP_PAUSE_S: Final = 0.05  # between the steps of a large assignment: no write waits for two of them
@@ -38,12 +38,12 @@ Assignments = dict[int, list[tuple[int, int]]]  # member id -> its (topic id, pa
 
 
 class Session(Protocol):
-    """A member's stream, as the keeper knows it."""
+    """A member's stream, as the manager sees it."""
 
     awake: Signal
 
     def stop(self, why: Exception) -> None:
-        """End with this error."""
+        """End the stream with this error."""
 
 
 class GroupManager:
@@ -75,7 +75,7 @@ class GroupManager:
             older[0].stop(Refusal(Reason.DROPPED, "the member has reconnected on another stream"))
 
     def detach(self, session: Session, member_id: int, member: Member | None) -> None:
-        """Undo attach(). `member` is given if it has not left the group, so it may have failed."""
+        """Undo attach(). Pass `member` if it disconnected without leaving the group."""
         attached = self._sessions.get(member_id)
         if attached is None or attached[0] is not session:
             return
@@ -85,7 +85,7 @@ class GroupManager:
             self._awake.fire()
 
     def on_heartbeat(self, member: Member) -> None:
-        """Note that a member is alive."""
+        """Renew a member's lease."""
         if self._clock is not None:
             self._coordinator.on_heartbeat(member, self._clock())
 
@@ -110,7 +110,7 @@ class GroupManager:
     # Leading.
 
     def resign(self) -> None:
-        """See Duty. Wakes the sessions, which end with the leadership."""
+        """Stop coordinating, and wake the sessions, which end with the leadership."""
         self._clock = None
         for session, _ in self._sessions.values():
             session.awake.fire()
@@ -146,7 +146,7 @@ class GroupManager:
                 session.awake.fire()
 
     async def lead(self) -> None:
-        """See Duty: coordinate groups and queues, and delete unused ones."""
+        """Coordinate groups and queues, and delete unused ones, until cancelled."""
         consensus = self._raft_group.consensus
         while True:
             try:  # then all earlier leaders' entries are applied
@@ -233,7 +233,10 @@ class GroupManager:
             logger.exception("group %d: the coordinator failed", group_id)
 
     async def _add_start_offsets(self, assignment: entry_pb2.AssignPartitions) -> bool:
-        """Complete an assignment of a group that starts at a time. False: that time has changed meanwhile."""
+        """Add the offsets for a group that starts at a timestamp.
+
+        Return False if that timestamp has changed.
+        """
         if not assignment.topics:
             return True
         group = group_of(self._machine.groups.find(assignment.group_id))
@@ -246,7 +249,7 @@ class GroupManager:
         return group.settings.start_time_ms == time_ms
 
     async def _offset_at(self, topic_id: int, partition: int, time_ms: int) -> int:
-        """If a file is corrupt, start at 0: the group must not skip records."""
+        """Return the offset at a time, or 0 if a file is corrupt: the group must not skip records."""
         await yield_now()
         if (topic := self._machine.topics.with_id(topic_id)) is None:
             return 0

@@ -23,7 +23,7 @@ pb = service_pb2
 
 
 class MemberPartitions:
-    """The Holdings of an ordered group's member: sends assignments and handles commits."""
+    """Implements MemberWork for an ordered group: sends assignments and handles commits."""
 
     def __init__(
         self,
@@ -34,7 +34,7 @@ class MemberPartitions:
         held: Iterable[service_pb2.GroupOffset],
         owner: str,
     ) -> None:
-        """`held`: what the member had on its last stream. `owner`: see Call."""
+        """`held` has the member's partitions from its last stream. For `owner`, see Call."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._manager = manager
@@ -45,7 +45,7 @@ class MemberPartitions:
         self._names: dict[int, str] = {}  # of the topics it was told of
         self._asked: dict[tuple[int, int], int] = {}  # revocation requested: the grant
         self._releasing: set[tuple[int, int]] = set()  # being released now
-        self._compared: object = None  # the result of held_by() that the member was last told about
+        self._compared: object = None  # the result of held_by() that was last sent to the member
         for each in held:
             self._told[each.topic_id, each.partition] = each.granted_at
             self._names[each.topic_id] = each.topic

@@ -20,7 +20,7 @@ from quorumlog.proto.reason import Reason
 async def group_named(
     raft_group: RaftGroup, wanted: entry_pb2.CreateGroup, caller: Caller, timeout_s: float
 ) -> Group:
-    """Return the group of that name, created as `wanted` if there is none. Only the leader calls it.
+    """Return the group with this name, creating it from `wanted` if necessary. Only the leader calls it.
 
     Raises Refusal, raft.errors.
     """
@@ -46,7 +46,7 @@ async def group_named(
 
 
 def require_quota(raft_group: RaftGroup, name: str, kind: str, count: int, what: str) -> None:
-    """Raise Refusal if a client has as many of these as its quota allows."""
+    """Raise Refusal if the client has reached this quota."""
     limit, pattern = lowest_limit(raft_group.machine.quotas, name, kind)
     if limit and count >= limit:
         problem = f"{name} has {count} {what}, the maximum that the quota of {pattern} allows"
@@ -56,7 +56,7 @@ def require_quota(raft_group: RaftGroup, name: str, kind: str, count: int, what:
 def settings_of(
     given: entry_pb2.GroupSettings, dead_letters: str, raft_group: RaftGroup, caller: Caller
 ) -> entry_pb2.GroupSettings:
-    """Return a group's settings with the topic of its dead letters. Raises Refusal.
+    """Return a group's settings with its dead-letter topic resolved. Raises Refusal.
 
     The cluster writes there on the caller's behalf, so the caller needs write permission.
     """
@@ -71,7 +71,7 @@ def settings_of(
 
 
 def offsets_of(given: Iterable[service_pb2.GroupOffset]) -> list[entry_pb2.TopicOffsets]:
-    """Return offsets as entries have them: topic by topic, column by column."""
+    """Convert offsets to the columnar form that entries use, grouped by topic."""
     rows: dict[int, list[tuple[int, int, int, str]]] = {}
     for each in given:
         rows.setdefault(each.topic_id, []).append(

@@ -36,7 +36,7 @@ pb = service_pb2
 
 
 class GroupService:
-    """The leader makes changes; any node serves reads from its own state."""
+    """Serves group requests. The leader makes changes; any node serves reads from its own state."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
@@ -45,7 +45,7 @@ class GroupService:
 
     @handles(Method.COMMIT_OFFSETS)
     async def commit(self, raw: bytes, call: Call) -> bytes:
-        """Set offsets of partitions that no member has."""
+        """Commit offsets for partitions that are not assigned to a member."""
         request = parse(pb.CommitOffsetsRequest, raw)
         self._check_offsets(request.group, request.offsets, call)
 
@@ -60,7 +60,7 @@ class GroupService:
 
     @handles(Method.SEEK_GROUP)
     async def seek(self, raw: bytes, call: Call) -> bytes:
-        """Set offsets, also while members have the partitions.
+        """Reset offsets, even for partitions that are assigned to members.
 
         A member that keeps its offsets in a database has to distinguish a seek from a lagging commit. So the
         seek leaves a mark in the commit metadata: a stamp above all earlier assignment generations and not
@@ -119,7 +119,7 @@ class GroupService:
 
     @handles(Method.DESCRIBE_GROUP)
     async def describe(self, raw: bytes, call: Call) -> bytes:
-        """Describe a group as this node has it: offsets and ends are of the same moment."""
+        """Describe a group from this node's state. Its offsets and the partitions' ends are read together."""
         request = parse(pb.DescribeGroupRequest, raw)
         call.caller.require_group(request.group)
         await self._fresh(request, call)
@@ -264,7 +264,7 @@ class GroupService:
     ) -> Sequence[tuple[Topic, Ownership, Sequence[tuple[int, int]]]]:
         """Return a group's topics by name, with copies of its offsets and of each partition's start and end.
 
-        `names`: only these; empty: all.
+        If `names` is not empty, return only those topics.
         """
         topics = filter(None, map(self._machine.topics.with_id, group.topics))
         return [
@@ -304,9 +304,9 @@ class GroupService:
 def _marking(
     group: Group, offsets: Iterable[service_pb2.GroupOffset], mark: str
 ) -> list[entry_pb2.Operation]:
-    """Return commits, in the owners' names, for the partitions that lack the mark of a seek.
+    """Return commits on behalf of the owners, for the partitions that lack the seek mark.
 
-    Metadata that a program has committed is left alone.
+    Metadata that an application has committed is left unchanged.
     """
     if group.kind != entry_pb2.GROUP_ORDERED:
         return []

@@ -31,7 +31,7 @@ from quorumlog.proto.reason import Reason
 
 _HEARTBEATS: Final = 3  # per lease; after half a lease without a response, a member tries another route
 _LEAVE_OFFSETS: Final = 1_024  # in one entry: applying more would delay other clients
-_RESPONSES_MAX: Final = 100  # that wait to be written
+_RESPONSES_MAX: Final = 100  # the limit on unsent responses
 
 pb = service_pb2
 
@@ -48,7 +48,7 @@ class MemberWork(Protocol):
         """Return the updates that the member has not been sent yet."""
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
-        """Return what to propose together with the end of the membership."""
+        """Return the operations to propose together with the member's leave."""
 
     def end(self) -> None:
         """Handle the end of the stream."""
@@ -62,7 +62,7 @@ class MemberSession:
         self._machine = raft_group.machine
         self._manager = manager
         self._call = call
-        self.awake = Signal()  # there is something to write, or to end for
+        self.awake = Signal()  # fired when there is something to write, or the stream must end
         self._group_id = 0
         self._member_id = 0
         self._responses: deque[service_pb2.GroupMessage] = deque()
@@ -70,7 +70,7 @@ class MemberSession:
         self._join_request = pb.MemberJoin()
         self._heartbeats = 0  # that have fired `awake`: they change nothing that the member must hear
         self._written = Signal()  # there is buffer space for more responses
-        self._why: Exception | None = None  # it has to end
+        self._why: Exception | None = None  # why the stream must end
         self._has_left = False
 
     async def run(self) -> None:
@@ -102,7 +102,7 @@ class MemberSession:
             self._manager.detach(self, self._member_id, None if self._has_left else self._member())
 
     def stop(self, why: Exception) -> None:
-        """End with this error."""
+        """End the stream with this error."""
         self._why = self._why or why
         self.awake.fire()
 
@@ -132,7 +132,7 @@ class MemberSession:
             self._manager.on_heartbeat(member)
 
     def _held(self, join: service_pb2.MemberJoin) -> MemberWork:
-        """Return the member's holdings, in the form that its kind of group needs."""
+        """Return the MemberWork for this kind of group."""
         group = self._group()
         if group.kind == entry_pb2.GROUP_QUEUE:
             queues, wake = self._manager.queues, self.awake.fire
@@ -179,7 +179,7 @@ class MemberSession:
             self._member_id = joined.member_id
 
     def _check_rights(self) -> None:
-        """Raise Refusal if the caller may not read for the group, or not any more."""
+        """Raise Refusal unless the caller may still consume in the group."""
         caller, join = self._call.caller, self._join_request
         caller.require_group(join.group)
         for topic in (*join.topics, *join.globs):  # a grant covers a pattern if it covers its text
@@ -223,7 +223,8 @@ class MemberSession:
             elif (answer := await self._work.take(message)) is not None:
                 self._responses.append(answer)
             self.awake.fire()
-            while len(self._responses) >= _RESPONSES_MAX:  # it sends, and does not read
+            while len(self._responses) >= _RESPONSES_MAX:
+                # The member sends requests without reading responses.
                 await self._written.wait(self._written.count)
 
     async def _leave(self, leave: service_pb2.MemberLeave) -> None:
@@ -287,7 +288,7 @@ class MemberSession:
 
 
 class GroupStreams:
-    """All sessions. A stream ends with the leadership; the member reconnects and keeps its holdings."""
+    """All member sessions. A stream ends with the leadership; the member reconnects and keeps its work."""
 
     def __init__(self, raft_group: RaftGroup, manager: GroupManager, router: WriteRouter) -> None:
         self._raft_group = raft_group

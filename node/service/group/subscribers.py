@@ -1,4 +1,4 @@
-"""Subscribers: which members of a group read which topics."""
+"""Resolves which members of a group subscribe to which topics."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Subscribers:
         self._matching.clear()
 
     def follow(self, group_id: int, group: Group | None) -> None:
-        """Note what the members of a group subscribe to now; None: it was deleted."""
+        """Record the current subscriptions of a group's members. None means that the group was deleted."""
         before, now = self._subscriptions.pop(group_id, set()), set[str]()
         if group is not None and group.members:
             now = {topic_of(group_id)}.union(*(each.topics + each.globs for each in group.members.values()))
@@ -45,16 +45,17 @@ class Subscribers:
         return sorted(found)
 
     def of(self, group: Group) -> dict[int, list[int]]:
-        """Return the ids of the members that read a topic, for each that has any.
+        """Return the ids of the subscribed members, by topic.
 
-        All members of a queue read the topic of its delayed jobs.
+        All members of a queue subscribe to the topic of its delayed jobs.
         """
         subscribers: dict[int, list[int]] = {}
         for member in group.members.values():
             named = (self._topics.named(name) for name in member.topics)
             ids = {topic.topic_id for topic in named if topic is not None}
             matching = set[int]().union(*map(self.matching, member.globs))
-            matching.discard(group.settings.dead_letters)  # a pattern must not make them loop
+            # A pattern that matched the dead-letter topic would create a loop.
+            matching.discard(group.settings.dead_letters)
             for topic_id in sorted(ids | matching):
                 subscribers.setdefault(topic_id, []).append(member.member_id)
         later = self._topics.named(topic_of(group.group_id))

@@ -25,7 +25,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MIB
 from quorumlog.raft.base.errors import OutcomeUnknown, RaftError
 
-logger = logging.getLogger("quorumlog.node.service.group.classic.keeper")  # operators filter by this name
+logger = logging.getLogger("quorumlog.node.service.group.classic.keeper")  # stable in log output
 
 GROUP_BYTES_MAX: Final = 4 * MIB  # of metadata and assignments: a generation is one entry
 _TICK_S: Final = 0.05
@@ -97,7 +97,7 @@ class ClassicManager:
         return names.count(identity)
 
     def changed(self, name: str, rebalancer: Rebalancer) -> None:
-        """Keep a rebalancer, and replicate what has changed in it."""
+        """Store a changed rebalancer, and start replicating its changes."""
         self._rebalancers[name] = rebalancer
         self._usage[name] = len(rebalancer.members), sum(each.size for each in rebalancer.members.values())
         if name not in self._writers:
@@ -105,7 +105,7 @@ class ClassicManager:
         self._awake.fire()
 
     async def replicated(self, name: str) -> None:
-        """Return when the changes of a group are replicated. Raises NotLeader, GroupError."""
+        """Wait until a group's changes are replicated. Raises NotLeader, GroupError."""
         if (writer := self._writers.get(name)) is not None:
             _, pending = await asyncio.wait([writer], timeout=PROPOSAL_S)
             if pending or writer.cancelled():
@@ -159,7 +159,7 @@ class ClassicManager:
         self._rebalancers, self._writers, self._usage, self._checked = {}, {}, {}, {}
 
     async def _write(self, name: str, rebalancer: Rebalancer) -> None:
-        """Replicate one change after the other, until the group's state agrees with its rebalancer."""
+        """Replicate changes one at a time, until the group's replicated state matches its rebalancer."""
         is_unsure = False  # a proposal that has timed out may still be applied
         while True:
             self._evict_readers_of_replaced_topics(name, rebalancer)  # before a new generation hides them

@@ -19,13 +19,14 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.memberships import MAX_MEMBERS_PER_GROUP
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 
-# The first rebalance waits this long for each further member, so that members that start together need one.
+# The first rebalance waits this long after each join, so that members that start together share one
+# rebalance.
 GATHER_S: Final = 0.3
 _GATHER_S_MAX: Final = 3.0
 
 
 class State(StrEnum):
-    """The values are Kafka's names."""
+    """The state of a classic group. The values are Kafka's names."""
 
     EMPTY = "Empty"
     PREPARING = "PreparingRebalance"
@@ -75,12 +76,12 @@ class ClassicMember:
 
     @property
     def size(self) -> int:
-        """The bytes that it holds."""
+        """The size of the member's ids, metadata and assignment, in bytes."""
         texts = self.kafka_id, self.instance_id, self.client_id, *self.protocols
         return sum(map(len, texts)) + sum(map(len, self.protocols.values())) + len(self.assignment)
 
     def fail(self, code: str) -> None:
-        """End its waiting requests with an error."""
+        """Fail the member's waiting requests."""
         callbacks, self.on_join, self.on_sync = (self.on_join, self.on_sync), None, None
         for callback in filter(None, callbacks):
             callback(GroupError(code))
@@ -111,7 +112,7 @@ class Rebalancer:
 
     @classmethod
     def of(cls, group: Group, now_s: float) -> Rebalancer:
-        """Continue a replicated group. Every member has its whole session timeout."""
+        """Create the rebalancer of a replicated group. Every member starts with a full session timeout."""
         if (last := group.classic) is None:
             return cls()
         made = cls(State.EMPTY, last.number, last.protocol_type, last.protocol, last.leader)
@@ -229,7 +230,7 @@ class Rebalancer:
     # Events.
 
     def saved(self, change: int, now_s: float) -> None:
-        """The state as of this value of `unsaved` is replicated."""
+        """Handle the successful replication of the state as of this value of `unsaved`."""
         if change != self.unsaved:
             return
         self.unsaved, self.state = 0, State.STABLE
@@ -242,7 +243,7 @@ class Rebalancer:
                 on_sync(member.assignment)
 
     def not_saved(self, change: int, code: str, now_s: float) -> None:
-        """The state as of this value of `unsaved` may not be replicated: the members have to join again."""
+        """Handle a failed replication of the state as of this value of `unsaved`: the members must rejoin."""
         if change == self.unsaved:
             self.fail_all(code, now_s)
             self._prepare(now_s)
@@ -345,7 +346,7 @@ class Rebalancer:
         return votes.most_common(1)[0][0]
 
     def _may_skip_rebalance(self, before: ClassicMember, member: ClassicMember) -> bool:
-        """A member that joins again unchanged has lost the response. The leader wants a new assignment."""
+        """Return whether a rejoin needs no rebalance. An unchanged follower has only lost its response."""
         if before.protocols != member.protocols or self.unsaved:
             return False
         return self.state is State.COMPLETING or (

@@ -58,9 +58,9 @@ class AckBatcher:
     async def settle(
         self, where: AckTarget, runs: Iterable[Run], failed: Iterable[tuple[int, Failure]] = ()
     ) -> None:
-        """Return when these outcomes are committed. Raises Refusal, raft.errors.
+        """Wait until these outcomes are committed. Raises Refusal, raft.errors.
 
-        A record that is both done and failed is done.
+        A record that is reported as both done and failed counts as done.
         """
         gathered = self._gathered.get(where)
         if gathered is None:
@@ -77,13 +77,13 @@ class AckBatcher:
     async def give_up(
         self, where: AckTarget, runs: Iterable[Run], why: entry_pb2.GivenUp, reason: str
     ) -> None:
-        """Settle records that no member has done. Raises Refusal, raft.errors."""
+        """Settle records that no worker completed, for the reason `why`. Raises Refusal, raft.errors."""
         operation = where.settle_runs(runs)
         operation.given_up, operation.reason = why, reason
         await propose_one(self._raft_group, entry_pb2.Operation(settle=operation), PROPOSAL_S)
 
     def stop(self) -> None:
-        """Propose nothing more."""
+        """Stop proposing."""
         if self._task is not None:
             self._task.cancel()
 
@@ -124,4 +124,4 @@ def _fail(gathered: _AckBatch, error: BaseException) -> None:
     """Fail all waiters, so that none assumes that an unsettled record is settled."""
     known = error if isinstance(error, Exception) else OutcomeUnknown("this node is no longer the leader")
     gathered.proposed.set_exception(known)
-    gathered.proposed.exception()  # it may be that no one waits any more
+    gathered.proposed.exception()  # mark it as retrieved, in case no one is waiting

@@ -9,7 +9,10 @@ from quorumlog.node.service.group.assignors import PartitionKey
 
 
 class Backlog:
-    """Topics take turns by weight. The partitions of a topic are served round-robin."""
+    """Tracks which partitions of a queue have ready records, and which is served next.
+
+    Topics take turns by weight. The partitions of a topic are served round-robin.
+    """
 
     def __init__(self) -> None:
         self.total = 0  # ready records
@@ -33,14 +36,14 @@ class Backlog:
             del self._ready[topic_id]
 
     def begin_round(self) -> None:
-        """Prepare for in_turn(). A topic that had nothing for a while gets no more than its share."""
+        """Prepare for in_turn(). A topic that was idle gets no extra share to catch up."""
         served = {topic_id: self._served.get(topic_id, 0.0) for topic_id in self._ready}
         least = min(served.values(), default=0.0)
         self._served = {topic_id: records - least for topic_id, records in served.items()}
         self._turns.clear()
 
     def serve(self, place: PartitionKey, share: float) -> None:
-        """Note that a partition has had a turn; `share`: its records, divided by the topic's weight."""
+        """Record a partition's turn. `share` is the number of records divided by the topic's weight."""
         topic_id, partition = place
         counts = self._ready.get(topic_id, {})
         if partition in counts:
@@ -48,7 +51,10 @@ class Backlog:
         self._served[topic_id] += share
 
     def in_turn(self, topic_ids: frozenset[int]) -> Generator[PartitionKey, None, None]:
-        """Yield the partitions of these topics that have ready records, in order. Close the iterator."""
+        """Yield the partitions of these topics that have ready records, in order.
+
+        The caller must close the iterator.
+        """
         heap = self._turns.get(topic_ids)
         if heap is None:
             heap = sorted((served, each) for each, served in self._served.items() if each in topic_ids)

@@ -43,7 +43,10 @@ class DeadLetters:
     async def dead_letter(
         self, group: Group, where: AckTarget, offset: int, attempts: int, reason: str, why: entry_pb2.GivenUp
     ) -> None:
-        """Copy a record and settle it. Raises Refusal (for example if already settled), raft.errors."""
+        """Copy a record to the dead-letter topic and settle it.
+
+        Raises Refusal (if it is settled), raft.errors.
+        """
         source = self._machine.topics.with_id(where.place[0])
         target = self._machine.topics.with_id(group.settings.dead_letters)
         if source is None or target is None:
@@ -71,7 +74,7 @@ class DeadLetters:
         results_of((await self._raft_group.consensus.propose(proposal, PROPOSAL_S)).result)
 
     async def _read(self, place: TopicPartition, offset: int, headers: tuple[Header, ...]) -> Record:
-        """Return the record with these headers; without its content if that cannot be read."""
+        """Return the record with these headers added, or without its content if that is unreadable."""
         reader = self._raft_group.reader
         problem = "the record was redacted, or removed by compaction"
         try:

@@ -32,7 +32,7 @@ from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS
 HELLO_S: Final = 3.0
 WANT_MAX: Final = 1_000
 _SETTLE_S: Final = 5.0  # the leader retries its own settle if it is not applied by then
-DEAD_MAX: Final = 100  # in WINDOW_S
+DEAD_MAX: Final = 100  # per WINDOW_S
 WINDOW_S: Final = 60.0
 PAUSE_MS: Final = 300_000
 REASON: Final = f"more than {DEAD_MAX} jobs a minute became dead letters"
@@ -46,8 +46,8 @@ class CircuitBreaker:
     """
 
     def __init__(self) -> None:
-        self._dead: deque[float] = deque()  # when
-        self._wants: bool | None = None  # to be paused
+        self._dead: deque[float] = deque()  # the times of recent dead letters
+        self._wants: bool | None = None  # whether the queue should be paused
         self._asked_s = float("-inf")
 
     def is_trying(self, settings: entry_pb2.GroupSettings) -> bool:
@@ -87,7 +87,7 @@ class CircuitBreaker:
 
 
 class Job(NamedTuple):
-    """Records that a member gets, or has lost."""
+    """A range of records that is dispatched to a member, or revoked from it."""
 
     member_id: int
     place: PartitionKey
@@ -103,7 +103,8 @@ class Dispatcher:
         self._topics = topics
         self._subscribers = subscribers
         self._partitions: dict[PartitionKey, QueuePartition] = {}
-        self._active: dict[PartitionKey, QueuePartition] = {}  # see the module
+        # The active partitions, as the module docstring defines them.
+        self._active: dict[PartitionKey, QueuePartition] = {}
         self._backlog = Backlog()
         self._seen: dict[int, bytes] = {}  # topic id -> its offsets and grants at the last changed()
         self.topic_ids = frozenset[int]()  # the topics for which appended() must be called
@@ -155,7 +156,7 @@ class Dispatcher:
             partition.give_back(member_id, held)
 
     def give_back(self, job: Job) -> None:
-        """Note that a member has not begun with these records."""
+        """Take back records that a member returns unprocessed."""
         partition = self._partitions.get(job.place)
         if partition is not None and partition.granted_at == job.granted_at:
             partition.give_back(job.member_id, _offsets(job))
@@ -167,7 +168,7 @@ class Dispatcher:
             partition.extend(job.member_id, _offsets(job), self._until_s(now_s))
 
     def begin(self, job: Job) -> None:
-        """Note that a member begins to work on these records."""
+        """Record that a member has started processing these records."""
         partition = self._partitions.get(job.place)
         if partition is not None and partition.granted_at == job.granted_at:
             partition.begin(job.member_id, _offsets(job))
@@ -229,7 +230,7 @@ class Dispatcher:
                 self.appended(place)
 
     def _follow_subscriptions(self) -> None:
-        """Take back what a member no longer reads, and find the records of topics that no one read before."""
+        """Revoke jobs of topics that a member has unsubscribed from, and activate newly subscribed topics."""
         subscribers, read = self._subscribers.of(self.group), dict[int, list[int]]()
         for topic_id, members in subscribers.items():
             for member_id in members:
@@ -281,14 +282,14 @@ class Dispatcher:
                 yield job
 
     def overdue(self, now_s: float) -> Iterator[Job]:
-        """Yield the records that have killed their member, or timed out. They are to be settled."""
+        """Yield the records that timed out or crashed their worker. The caller must settle them."""
         for place, partition in self._active.items():
             for offset in partition.overdue(self.group.members.keys(), self._wants.keys(), now_s):
                 attempt = partition.attempt(offset)
                 yield self.take_over(place, Range(offset, 1, attempt), now_s)
 
     def take_over(self, place: PartitionKey, records: Range, now_s: float) -> Job:
-        """Have the leader settle some records. If it fails, they are overdue soon."""
+        """Assign records to the leader for settling. If that fails, they soon become overdue."""
         partition = self._active[place] = self._partitions[place]
         partition.take(0, records, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
@@ -318,7 +319,10 @@ class Dispatcher:
             partition.credit_waits(since_ms, now_s)
 
     def is_pause_over(self, now_s: float) -> bool:
-        """Return whether the settings still name an expired pause. The breaker lifts its own."""
+        """Return whether the settings still have an expired pause.
+
+        The circuit breaker lifts its own pauses.
+        """
         settings = self.group.settings
         is_over = settings.paused_for_ms != 0 and self._paused_until_s <= now_s
         return is_over and not self.breaker.is_trying(settings)
@@ -329,7 +333,7 @@ class Dispatcher:
         return self._partitions
 
     def is_source(self, place: PartitionKey) -> bool:
-        """Return whether members get jobs from there. They get none from the lanes of delayed jobs."""
+        """Return whether jobs are dispatched from this partition. The lanes of delayed jobs are excluded."""
         topic = self._topics.with_id(place[0])
         return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
 
@@ -342,7 +346,7 @@ class Dispatcher:
         return topic.partitions[place[1]].next_offset if topic is not None else 0
 
     def _next(self, member_id: int, most: int, now_s: float) -> Job | None:
-        """Return records for a member, from the topic that has had less than its share."""
+        """Return the next records for a member, from the topic that is furthest below its share."""
         with closing(self._backlog.in_turn(self._read.get(member_id, frozenset()))) as places:
             for place in places:
                 partition = self._active[place] = self._partitions[place]
@@ -387,7 +391,7 @@ class _Budget:
     """Limits dispatching by the number of records in flight, and by a rate."""
 
     def __init__(self, now_s: float) -> None:
-        self.next_s = 0.0  # when there is a budget again
+        self.next_s = 0.0  # when dispatching may resume
         self._spent = 0.0  # of this second's records
         self._at_s = now_s
 

@@ -69,7 +69,7 @@ class Gaps:
         return gaps
 
     async def _deltas_of(self, selected: Selection) -> Sequence[int]:
-        """Return the offsets that the first batch has records for, less its base offset."""
+        """Return the offset deltas of the records in the first batch."""
         row = selected.located[0][1]
         key = *selected.place.key, row.base_offset, row.body_crc
         if key not in self._deltas:

@@ -78,7 +78,7 @@ class Lanes:
             task.add_done_callback(lambda _: self._moving.pop(where))
 
     def _left_ms(self, where: AckTarget, row: BatchRow) -> int | None:
-        """Return the head job's remaining delay after this lane; None if it is not due to leave yet."""
+        """Return the first job's remaining delay after this lane, or None if it must stay in this lane."""
         waited_ms = self._raft_group.stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
         wait_ms = row.last_timestamp_ms - row.first_timestamp_ms
         if waited_ms < stay_ms(where.place[1], wait_ms):

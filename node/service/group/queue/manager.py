@@ -34,7 +34,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import KeyMissing, NotHere, StorageError
 
-logger = logging.getLogger("quorumlog.node.service.group.queue.keeper")  # operators filter by this name
+logger = logging.getLogger("quorumlog.node.service.group.queue.keeper")  # stable in log output
 
 BACK_OFF_MS: Final = 1_000, 5_000, 30_000, 120_000, 600_000  # after the first failure, the second, ...
 _SPREAD: Final = 0.2  # jitter, so that jobs that failed together are not retried together
@@ -47,7 +47,7 @@ _LOOK_S: Final = 0.5  # the lease clock advances by at most a second per reading
 
 
 class QueueMember(Protocol):
-    """A member's stream, as the keeper knows it."""
+    """A worker's stream, as the manager sees it."""
 
     group_id: int
     member_id: int
@@ -63,7 +63,7 @@ class QueueMember(Protocol):
 
 
 class QueueManager:
-    """Connects dispatchers to the log and to members, and settles the jobs that no member does."""
+    """Connects dispatchers to the log and to workers, and settles the jobs that expire or are abandoned."""
 
     def __init__(self, raft_group: RaftGroup, subscribers: Subscribers) -> None:
         self.ack_batcher = AckBatcher(raft_group)
@@ -89,7 +89,7 @@ class QueueManager:
     # Members.
 
     def attach(self, member: QueueMember) -> None:
-        """Give jobs to a member from now on."""
+        """Start dispatching jobs to a member."""
         self._members[member.member_id] = member
         dispatcher = self._dispatchers.get(member.group_id)
         if dispatcher is not None and self._clock is not None:
@@ -109,7 +109,7 @@ class QueueManager:
         return self._members.get(member.member_id) is member
 
     def dispatcher(self, group_id: int) -> tuple[Dispatcher, float] | None:
-        """Return the dispatcher of a queue, and the time for it; None: this node does not lead yet."""
+        """Return a queue's dispatcher and the current lease time, or None unless this node is the leader."""
         dispatcher = self._dispatchers.get(group_id)
         return None if dispatcher is None or self._clock is None else (dispatcher, self._clock())
 
@@ -119,7 +119,10 @@ class QueueManager:
         self._awake.fire()
 
     async def dispatch_now(self, member: QueueMember) -> None:
-        """Return once a member has all its ready jobs. Raises Refusal, raft.errors if too early."""
+        """Dispatch all ready jobs of a member now.
+
+        Raises Refusal or raft.errors if this node is not ready.
+        """
         await self._raft_group.consensus.read_index(_CONFIRM_S)  # a deposed leader sees no new jobs
         found = self.dispatcher(member.group_id)
         if found is None or found[0].awaits_reports(found[1]):
@@ -208,7 +211,7 @@ class QueueManager:
                 task.cancel()
 
     async def _look(self, clock: LeaseClock, lanes: Lanes) -> None:
-        """Serve the queues that are due, and from time to time all that are not idle."""
+        """Serve the queues that are due, and periodically all that are not idle."""
         now_s, budget = clock(), YieldBudget()
         expires, settles = now_s >= self._expires_s, now_s >= self._overdue_s
         self._expires_s = now_s + _EXPIRE_S if expires else self._expires_s
@@ -323,9 +326,9 @@ class QueueManager:
         *,
         final: bool = False,
     ) -> None:
-        """Settle a record that a member has not done. Raises Refusal, raft.errors.
+        """Settle a record as failed. Raises Refusal, raft.errors.
 
-        `delay_ms` is the time until the next attempt; None means backoff. `final`: do not retry.
+        `delay_ms` is the time until the next attempt; None means backoff. With `final` there is no retry.
         """
         group = self._machine.groups.find(where.group_id)
         if isinstance(group, Refused):
@@ -380,7 +383,7 @@ class QueueManager:
         return task
 
     async def _quietly(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run work that the next check retries if it fails."""
+        """Run work and ignore its failure, because the next check retries it."""
         try:
             await work
         except (Refusal, RaftError, NotHere) as error:

@@ -27,14 +27,14 @@ from quorumlog.raft.base.errors import RaftError
 _RECORDS_MAX: Final = 100_000  # in one message
 _SETTLES_MAX: Final = 4  # in flight; a client sends them one at a time
 _AT_ONCE: Final = 200  # failed records, each of which may become a dead letter
-# These concern one partition, whose jobs are no longer the member's. Its other outcomes count.
+# These errors affect one partition, whose jobs the member has lost. Its other outcomes still count.
 _MOVED: Final = Reason.FENCED_MEMBER, Reason.UNKNOWN_TOPIC, Reason.PERMISSION_DENIED
 
 pb = service_pb2
 
 
 class MemberJobs:
-    """Implements Holdings for a worker's session, and QueueMember for the keeper."""
+    """Implements MemberWork for a worker's session, and QueueMember for the manager."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class MemberJobs:
         self._settling: set[asyncio.Task[None]] = set()
         manager.attach(self)
 
-    # For the keeper.
+    # For the manager.
 
     def report_in_flight(self, dispatcher: Dispatcher, now_s: float) -> None:
         self.lose(list(dispatcher.held(self.member_id, self._held, now_s)))
@@ -132,8 +132,9 @@ class MemberJobs:
         return ()
 
     def end(self) -> None:
-        """Handle the end of the stream. Settles in flight continue: they may commit, and nothing else would
-        do them.
+        """Handle the end of the stream.
+
+        Acknowledgements in flight continue, because nothing would retry them.
         """
         self._manager.detach(self)
 
@@ -205,7 +206,7 @@ class MemberJobs:
             )
 
     def _jobs(self, ranges: Iterable[service_pb2.JobRange]) -> list[Job]:
-        """Return the jobs that a message names, up to the most that a member can hold."""
+        """Return the jobs that a message lists, up to a member's limit."""
         jobs = [self._job(each) for each in ranges]
         return jobs if sum(job.records.count for job in jobs) <= _RECORDS_MAX else []
 
@@ -234,7 +235,7 @@ class MemberJobs:
 
 
 async def _done(work: Iterable[Coroutine[Any, Any, None]]) -> None:
-    """Run all of the work, then raise any error."""
+    """Await all of the work, then raise the first error, if any."""
     for result in await asyncio.gather(*work, return_exceptions=True):
         if isinstance(result, Refusal) and result.refused.reason is Reason.ALREADY_DONE:
             continue  # by another member, or before the last response was lost

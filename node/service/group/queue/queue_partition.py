@@ -34,7 +34,7 @@ class InFlight(NamedTuple):
     member_id: int  # 0: the leader itself, which settles it
     attempt: int
     until_s: float
-    is_begun: bool = False  # known of suspects only
+    is_begun: bool = False  # tracked only for suspects
 
 
 class QueuePartition:
@@ -91,12 +91,12 @@ class QueuePartition:
 
     @property
     def is_full(self) -> bool:
-        """Return whether too many records wait for earlier ones. If so, only redeliveries go out."""
+        """Return whether too many records wait for earlier ones. If so, only redeliveries are dispatched."""
         return len(self._settled) >= MAX_SETTLED
 
     @property
     def next_s(self) -> float:
-        """When the next attempt at a record may begin."""
+        """The time at which the next retry is due."""
         return self._waiting[0][0] if self._waiting else float("inf")
 
     @property
@@ -146,9 +146,9 @@ class QueuePartition:
     # Dispatching and returning.
 
     def give(self, member_id: int, most: int, end: int, until_s: float, *, isolated: bool) -> Range | None:
-        """Dispatch a limited number of records below `end` to a member; None if there are none for it.
+        """Dispatch a limited number of records below `end` to a member, or return None if there are none.
 
-        `isolated`: it may get an isolated one.
+        `isolated` allows an isolated record.
         """
         most = min(most, MAX_IN_HAND - len(self.in_flight))
         if most <= 0:
@@ -161,7 +161,7 @@ class QueuePartition:
         return found
 
     def take(self, member_id: int, records: Range, until_s: float) -> None:
-        """Note that a member has these records."""
+        """Mark these records as in flight at a member."""
         held = InFlight(member_id, records.attempt, until_s)
         for offset in range(records.first, records.first + records.count):
             self._hold(offset, held)
@@ -184,7 +184,7 @@ class QueuePartition:
                 yield one
 
     def give_back(self, member_id: int, offsets: Iterable[int]) -> None:
-        """Note that a member has not begun with these records."""
+        """Take back records that a member returns unprocessed."""
         for offset in offsets:
             held = self.in_flight.get(offset)
             if held is not None and held.member_id == member_id:
@@ -199,19 +199,19 @@ class QueuePartition:
                 self.in_flight[offset] = held._replace(until_s=until_s)
 
     def begin(self, member_id: int, offsets: Iterable[int]) -> None:
-        """Note that a member begins to work on these records."""
+        """Record that a member has started processing these records."""
         for offset in offsets:
             if self.has(member_id, offset):
                 self.in_flight[offset] = self.in_flight[offset]._replace(is_begun=True)
 
     def overdue(self, members: Collection[int], connected: Collection[int], now_s: float) -> list[int]:
-        """Return the records that have failed by a timeout or a lost member. Take back other lost ones."""
+        """Return the records that failed by a timeout or a lost member. Requeue the other lost records."""
         late = []
         for offset, held in list(self.in_flight.items()):
             if held.until_s > now_s and (held.member_id == 0 or held.member_id in members):
                 continue
             is_lost = held.member_id != 0 and held.member_id not in connected
-            if not self._is_open(offset):  # retention was faster
+            if not self._is_open(offset):  # retention has deleted it
                 self._release(offset)
             elif is_lost and not (held.is_begun and offset in self._isolated):
                 self._suspects.add(offset)
@@ -222,7 +222,7 @@ class QueuePartition:
         return late
 
     def drop_deleted(self) -> None:
-        """Free the members of records that retention or a trim has deleted: they may never settle them."""
+        """Release in-flight records that retention or a trim has deleted, since they may never be settled."""
         if not self.in_flight and not self._suspects:
             return
         start = self._offset
@@ -344,7 +344,7 @@ class QueuePartition:
 
 
 def _among(first: int, end: int, offsets: Collection[int]) -> Iterable[int]:
-    """Return the numbers of a run, or at least those of them that are in `offsets`."""
+    """Return the offsets of a run. The result may omit those that are not in `offsets`."""
     if end - first <= len(offsets):
         return range(first, end)
     return [offset for offset in offsets if first <= offset < end]
