@@ -44,7 +44,7 @@ fi
 tests=(tests/proto tests/machine tests/embedded tests/test_packages.py)
 [ -n "${QUICK:-}" ] || tests+=(
     tests/client tests/node tests/testing
-    tests/storage/test_{files,parts,threads,platform,log,view,deleted}.py
+    tests/storage/test_{files,parts,threads,platform,log,offset_index,deleted}.py
     tests/raft/test_{transport,transport_tls,recent,outcomes,hardstate,accepting}.py
 )
 exec timeout "$limit" "$venv/bin/python" -m pytest -q -p no:cacheprovider -m 'not cluster' \
