@@ -1,6 +1,7 @@
 """Fills the tables of docs/performance.md from bench/results/latest.json, or checks them with `--check`.
 
 A row that begins with the name of a case keeps its description. The other cells are generated.
+A result without a row is not published.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ _ROW = re.compile(r"^\| `(?P<case>[a-z0-9-]+)` \| (?P<work>[^|]+) \|.*$", re.MUL
 _PEERS = {"nats": "NATS", "nats-memory": "NATS without fsync", "1 files": "1 file"}
 # Bulk writes are not comparable with the one call per record that NATS gets in these cases.
 _BULK = ("produce-pipelined-", "growth-nodes-")
+# Random timeouts spread these results, so the median alone would mislead.
+_WITH_RANGE = ("failover", "kafka-failover")
 
 
 def number(value: float) -> str:
@@ -31,6 +34,8 @@ def row(result: dict[str, Any], work: str) -> str:
     ours = f"**{number(result['value'])}** {result['unit']}"
     if "memory_mb" in result["figures"]:
         ours += f", in {number(result['figures']['memory_mb'])} MB"
+    if result["case"] in _WITH_RANGE:
+        ours += f", from {number(result['min'])} to {number(result['max'])}"
     peers = [f"{_PEERS.get(name, name)}: {number(each['value'])}" for name, each in result["peers"].items()]
     if result["case"].startswith(_BULK):
         peers = []
@@ -41,8 +46,8 @@ def main() -> int:
     """Write or check the page; return the exit code."""
     results = {each["case"]: each for each in json.loads(RESULTS.read_text())["cases"]}
     before = PAGE.read_text()
-    if differing := results.keys() ^ {match["case"] for match in _ROW.finditer(before)}:
-        print(f"{PAGE.name}: expected a result and a row for {', '.join(sorted(differing))}", file=sys.stderr)
+    if missing := {match["case"] for match in _ROW.finditer(before)} - results.keys():
+        print(f"{PAGE.name}: no result for {', '.join(sorted(missing))}", file=sys.stderr)
         return 1
     after = _ROW.sub(lambda match: row(results[match["case"]], match["work"]), before)
     if "--check" not in sys.argv[1:]:
