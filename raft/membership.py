@@ -1,7 +1,7 @@
 """Members: the configurations in the log, and whose votes and copies count. No I/O, no clock.
 
 A configuration is an entry of kind MEMBERSHIP. It holds from the moment it is appended, committed or not; if
-the log is truncated the one before holds again. Changes go one node at a time (docs/raft.md, hazard 9), so
+the log is truncated the one before holds again. Changes go one node at a time, so
 any majority of one configuration meets any majority of the next.
 
 A node id alone does not count: a node that lost its disk has lost its votes and acknowledgements. So

@@ -1,4 +1,4 @@
-"""The table of docs/testing.md: its tests exist, each names its rows, none that must be there is missing."""
+"""The table of tests/faults.md: its tests exist, each names its rows, none that must be there is missing."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _NAMED = re.compile(r"\brows? ((?:\d+(?:, | and |, and )?)+)", re.IGNORECASE)
 def table() -> dict[int, tuple[int, list[str], str]]:
     """By row: its priority, the files of its tests, and the open part."""
     found = {}
-    for line in (TOP / "docs" / "testing.md").read_text().splitlines():
+    for line in (TOP / "tests" / "faults.md").read_text().splitlines():
         match = _LINE.match(line.replace("| |", "|  |").replace("| |", "|  |"))
         if match is not None:
             tests = re.findall(r"`(tests/[^`]+)`", match[3])

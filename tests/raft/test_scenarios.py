@@ -1,4 +1,4 @@
-"""Scripts of the simulation, one per hazard of the engine (docs/raft.md counts them the same way)."""
+"""Scripts of the simulation, one per hazard of the engine (hazards.md numbers them)."""
 
 from __future__ import annotations
 
@@ -591,7 +591,7 @@ class TestLiveness:
 
 
 class TestWhatAReviewFound:
-    """Each was a defect of this adapter, not of the engine; docs/raft.md does not number them."""
+    """Each was a defect of this adapter, not of the engine; hazards.md does not number them."""
 
     def test_an_index_that_comes_again_answers_its_own_callers(self, cluster: Cluster) -> None:
         """A deposed leader is re-elected after its tail was replaced by a shorter one."""

@@ -5,7 +5,7 @@ process where that one correction is missing. test_corrections.py asks that rand
 within `seeds` runs of `mix`; so it is known that the judge would notice if a later change lost the
 correction.
 
-The hazards are those of docs/raft.md. What random runs cannot see is scripted (test_scenarios*.py).
+The hazards are those of tests/raft/hazards.md. test_scenarios*.py script what random runs cannot see.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Correction:
     """A correction that can be taken away, and where its absence shows."""
 
     name: str
-    hazard: str  # of docs/raft.md
+    hazard: str  # of tests/raft/hazards.md
     mix: str
     seeds: int  # within so many, from `first` on, a violation is found
     patches: Callable[[], Sequence[Patch]]
