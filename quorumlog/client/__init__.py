@@ -31,7 +31,7 @@ import os
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-# Before gRPC is loaded; forking.py says why.
+# This must be set before gRPC is loaded; see base/forking.py.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 if TYPE_CHECKING:
@@ -349,7 +349,7 @@ __all__ = [
 ]
 
 
-if not TYPE_CHECKING:  # or every misspelt name would pass
+if not TYPE_CHECKING:  # otherwise type checkers would accept any misspelled name
 
     def __getattr__(name: str) -> object:
         if name == "errors":  # a deprecated module, which programs use without importing it

@@ -1,4 +1,4 @@
-"""AsyncClient: the cluster for asyncio programs. sync.py has the same names for all others."""
+"""AsyncClient: the client for asyncio programs. sync.py has the blocking equivalent."""
 
 from __future__ import annotations
 
@@ -119,13 +119,13 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
 
     _shared_producer = cached_property(lambda self: self.producer())  # of all queues and tables
     _callback_lock: RLock | None = None  # set by a blocking client, whose callbacks run in several threads
-    _process = 0  # the one that connected it; the copy in a forked child is not connected
+    _process = 0  # pid that connected; the copy in a forked child is not connected
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._connection.description}>"
 
     def __del__(self) -> None:
-        """Warn of unclosed parts: they can no longer be closed."""
+        """Warn about producers and consumers that were never closed."""
         if self._process == os.getpid():
             self._warn_unclosed()
 

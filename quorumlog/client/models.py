@@ -47,7 +47,7 @@ class ModelDeserializer(Generic[_Model]):
 
 
 def _codec(model: Any) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
-    """Return how to write and read instances of a class."""
+    """Return the functions that encode and decode instances of a class."""
     if isinstance(model, type) and hasattr(model, "model_validate_json"):  # pydantic
         return lambda value: value.model_dump_json().encode(), model.model_validate_json
     if isinstance(model, type) and (is_dataclass(model) or hasattr(model, "__struct_fields__")):

@@ -58,7 +58,7 @@ _SAVE: Final = f"update {{table}} set next_offset = ? where {_KEY} and fence = ?
 
 
 class _Offsets:
-    """What both stores know."""
+    """The logic that SqlOffsets and AsyncpgOffsets share."""
 
     def __init__(self, connect: Callable[[], Any], table: str = _TABLE) -> None:
         """`connect` opens a short-lived database connection. Use a separate store for each consumer."""
@@ -76,17 +76,17 @@ class _Offsets:
         return self._group, *place
 
     def _claiming(self, place: TopicPartition, claim: Claim) -> tuple[object, ...]:
-        """Return the values of _CLAIM."""
+        """Return the parameters for _CLAIM."""
         sought_at = claim.sought_at if isinstance(claim, DetailedClaim) else 0
         return sought_at, claim.offset, claim.fence, *self._row(place), claim.source, claim.fence
 
     def _rewinding(self, place: TopicPartition, claim: Claim) -> list[tuple[object, ...]]:
-        """Return the values of _REWIND, for each restore."""
+        """Return the parameters for _REWIND, once for each restore."""
         restored_ends = claim.restored_ends if isinstance(claim, DetailedClaim) else ()
         return [(end, end, *self._row(place), fence) for fence, end in restored_ends]
 
     def _resumed(self, place: TopicPartition, row: Mapping[str, Any]) -> int:
-        """Return the offset of a row that is claimed, and keep its mark."""
+        """Return the offset in a claimed row, and remember its mark."""
         offset = int(row["next_offset"])
         if (row.get("mark") or "").startswith(f"{offset}/"):
             self._history_marks[place] = Mark(*map(int, row["mark"].split("/")))
@@ -100,7 +100,10 @@ class _Offsets:
         return _SAVE_MARKED, (mark.offset, "/".join(map(str, mark)), *where)
 
     def _refused(self, place: TopicPartition) -> GroupFenced:
-        """The transaction is undone for all its partitions, so a later save would skip records in them."""
+        """Handle a fenced save.
+
+        The rollback affects all partitions, so a later save would skip their records.
+        """
         self._fences.clear()
         self._on_fenced()
         return self._fenced(place)
@@ -194,7 +197,7 @@ class SqlOffsets(_Offsets):
             return self._resumed(place, found)
         if found["source"] == claim.source:
             raise self._fenced(place)
-        self._execute(connection, _RENEW, *start, *row)  # it is of a topic or a log that is gone
+        self._execute(connection, _RENEW, *start, *row)  # the row belongs to a deleted topic or another log
         if self._has_marks:
             self._execute(connection, _UNMARK, *row)
         return claim.offset

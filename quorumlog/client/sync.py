@@ -97,7 +97,7 @@ from quorumlog.proto.protocol import (
 )
 from quorumlog.proto.token import Token
 
-# Iterating has so many records handed over at once: a look into the event loop's thread costs about 50 us.
+# Iteration takes this many records at once, because a call into the event loop's thread costs about 50 us.
 _AT_ONCE = 1000
 
 # Backpressure: submit() waits while this many batches are waiting for on_delivery.
@@ -521,7 +521,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
 
 def _let_go(thread: LoopThread, consumer: AsyncConsumer[Any, Any] | AsyncQueue[Any, Any]) -> None:
-    """Close a consumer that its user holds no more. The last record may not be done."""
+    """Close a consumer that was garbage-collected. Its last record does not count as processed."""
     if consumer._needs_closing:
         thread.begin(consumer._end())
 

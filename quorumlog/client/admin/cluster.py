@@ -339,7 +339,7 @@ class AsyncClusterAdmin(Surface):
         except errors.UnknownNode as error:
             if not error.repeated:
                 raise
-            return await self.members()  # an attempt whose answer was lost has done it
+            return await self.members()  # an earlier attempt succeeded, but its response was lost
         return members_of(answer.members)
 
     async def set_member_address(

@@ -1,4 +1,4 @@
-"""Comparing replicas by the sums of their segments. No I/O."""
+"""Compares replicas by the checksums of their segments. No I/O."""
 
 from __future__ import annotations
 
@@ -72,9 +72,10 @@ class Comparison:
 def comparison(
     sums: Mapping[str, Sequence[SegmentSum]], no_answer: Mapping[str, str], through_index: int = 0
 ) -> Comparison:
-    """Compare the nodes' segments, by node id; `no_answer`: why the others are not in it.
+    """Build a Comparison from the segment checksums of each node.
 
-    `through_index` is the entry up to which the nodes were asked for checksums.
+    `no_answer` has the error of each node that did not respond. `through_index` is the entry up to which the
+    nodes were asked for checksums.
     """
     damage = {node: {each.base: each.error for each in found if each.error} for node, found in sums.items()}
     damage = {node: found for node, found in damage.items() if found}
@@ -86,9 +87,9 @@ def comparison(
 
 
 def compare(sums: Mapping[str, Sequence[SegmentSum]]) -> list[SegmentComparison]:
-    """Compare the nodes' segments, by node id. The most frequent content is taken for right.
+    """Compare the nodes' segments, taking the most frequent content as correct.
 
-    In a tie, all of them differ. A segment is missing if a node has one before and one after it.
+    In a tie, all of them count as different. A segment is missing if a node has one before and one after it.
     """
     by_node = {node: {each.base: each for each in found} for node, found in sums.items()}
     bases = sorted({base for found in by_node.values() for base in found})

@@ -1,4 +1,4 @@
-"""Descriptions of a cluster and its parts, as values."""
+"""Immutable descriptions of a cluster, its nodes and its topics."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ class Partition:
 
 @dataclass(frozen=True, slots=True)
 class Archived:
-    """The older records of a topic that are kept apart from the log, as they were condensed last."""
+    """The older records of a topic that were moved from the log to archive files, as of the last rewrite."""
 
-    records: int  #: of a compacted topic
+    records: int  #: The number of records, for a compacted topic.
     bytes: int
-    time_ms: int  #: when that was
-    may_be_undone: bool  #: by `quorumlog cluster undo-clean`
+    time_ms: int  #: When the last rewrite happened.
+    may_be_undone: bool  #: Whether `quorumlog cluster undo-clean` can undo it.
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,17 +77,17 @@ class PartitionMeasure:
 
     partition: int
     bytes: int
-    first_append_time_ms: int  # 0: there is nothing
+    first_append_time_ms: int  # 0 if the partition is empty
     last_append_time_ms: int
     dead_bytes: int = 0  #: still on disk, but no longer readable; not part of `bytes`
 
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """What a node alone knows of itself."""
+    """Diagnostic information from one node: its recent log lines, its files and its platform."""
 
-    log: tuple[str, ...]  #: the last lines of its log
-    files: tuple[str, ...]  #: size in bytes, time of change in seconds since 1970, and name
+    log: tuple[str, ...]  #: The last lines of the node's log output.
+    files: tuple[str, ...]  #: Each file's size in bytes, modification time in Unix seconds, and name.
     platform: str
 
 
@@ -95,7 +95,7 @@ class Diagnosis:
 class Setting:
     """A setting of the cluster (`replicated`), or of one node's configuration.
 
-    `source`: where the value comes from; empty: it is not set.
+    `source` says where the value comes from, and is empty if the setting is not set.
     """
 
     key: str
@@ -243,7 +243,7 @@ class ClusterStatus:
 
 
 def topic_description(message: service_pb2.TopicDescription) -> Topic:
-    """Return the value for a message."""
+    """Convert a protobuf message to a Topic."""
     partitions = tuple(
         Partition(each.partition, each.start_offset, each.high_watermark) for each in message.partitions
     )
@@ -271,7 +271,7 @@ def _archived(message: service_pb2.Archived) -> Archived:
 
 
 def cluster_status(message: service_pb2.StatusResponse) -> ClusterStatus:
-    """Return the value for a message."""
+    """Convert a protobuf message to a ClusterStatus."""
     return ClusterStatus(
         cluster=message.cluster,
         leader_id=message.leader_id,
@@ -283,7 +283,7 @@ def cluster_status(message: service_pb2.StatusResponse) -> ClusterStatus:
 
 
 def members_of(messages: Iterable[entry_pb2.Member]) -> tuple[Member, ...]:
-    """Return the values for messages."""
+    """Convert protobuf messages to Members."""
     return tuple(
         Member(each.node_id, each.peer_address, each.learner, each.directory_id.hex(), each.number)
         for each in messages
@@ -291,7 +291,7 @@ def members_of(messages: Iterable[entry_pb2.Member]) -> tuple[Member, ...]:
 
 
 def node_status(message: service_pb2.NodeStatus) -> NodeStatus:
-    """Return the value for a message."""
+    """Convert a protobuf message to a NodeStatus."""
     peers = tuple(
         PeerStatus(each.node_id, each.connected, each.state, each.match_index, each.lag, each.refused)
         for each in message.peers

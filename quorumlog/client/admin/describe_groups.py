@@ -140,7 +140,7 @@ class QueueSettings:
 
 
 def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
-    """Return the value for a message."""
+    """Convert a protobuf message to a Group."""
     return Group(
         name=message.name,
         start=_start_of(message.settings),
@@ -203,7 +203,7 @@ def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:
 
 
 def _is_lane(topic: str, partition: int) -> bool:
-    """Do delayed jobs wait there?"""
+    """Return whether the partition is a lane in which delayed jobs wait."""
     return topic.startswith(PREFIX) and partition != READY
 
 
@@ -236,7 +236,7 @@ def changed_settings(
 def change_queue(
     settings: entry_pb2.GroupSettings, weights: Mapping[str, int] | None, **numbers: int | None
 ) -> None:
-    """Change a queue's settings; None: it stays. Raises InvalidRequest, WrongType."""
+    """Apply changes to a queue's settings; None leaves one unchanged. Raises InvalidRequest, WrongType."""
     for name, value in numbers.items():
         if value is not None:
             most = UINT32_MAX if name.startswith("max_") and name != "max_age_ms" else INT64_MAX
@@ -248,7 +248,7 @@ def change_queue(
 
 
 def wire_offsets(offsets: Offsets) -> list[service_pb2.GroupOffset]:
-    """Return offsets as requests have them. Raises UnknownOption."""
+    """Convert offsets to their protobuf form. Raises UnknownOption."""
     return [
         service_pb2.GroupOffset(
             topic=partition.topic,

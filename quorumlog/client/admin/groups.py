@@ -1,4 +1,4 @@
-"""AsyncGroupAdmin: consumer groups and queues, as operators see them."""
+"""AsyncGroupAdmin: administration of consumer groups and queues."""
 
 from __future__ import annotations
 
@@ -159,12 +159,12 @@ class AsyncGroupAdmin(Surface):
             raise errors.InvalidRequest(f"group {name} is not a queue; pause its consumers individually")
         settings = described.settings
         if 0 < paused_for_ms == settings.paused_for_ms < FOR_EVER_MS:
-            paused_for_ms += 1  # a change begins the time again
+            paused_for_ms += 1  # only a changed value restarts the pause
         settings.paused_for_ms, settings.pause_reason = paused_for_ms, reason
         await self._configure(name, settings)
 
     async def _current(self, name: str) -> Any:
-        """Describe a group before its settings are written back: older ones would undo a change."""
+        """Read a group's latest settings. Writing back stale ones would undo another change."""
         fresh = freshness(self._connection, "linearizable")
         return await self._connection.call(
             arguments.request(service_pb2.DescribeGroupRequest, group=name, **fresh)

@@ -1,4 +1,4 @@
-"""Has nodes read, verify and sum up their segments, and compares the results."""
+"""Collects segment checksums from the nodes, and compares them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _POLL_S: Final = 0.05
 async def sum_segments(
     connection: Connection, node: str, *, bytes_per_second: int = 0, through_index: int = 0
 ) -> list[SegmentSum]:
-    """Return the sums of one node, given by id or address: see AsyncClient.sum_segments()."""
+    """Return the checksums of one node, given by id or address; see AsyncClient.sum_segments()."""
     return _segments(await _check_node(connection, node, bytes_per_second, through_index, with_archive=False))
 
 
@@ -39,7 +39,7 @@ def _segments(responses: list[service_pb2.SegmentSum]) -> list[SegmentSum]:
 async def _check_node(
     connection: Connection, node: str, bytes_per_second: int, through_index: int, *, with_archive: bool
 ) -> list[service_pb2.SegmentSum]:
-    """Return a node's responses. A broken stream starts again, within the request timeout."""
+    """Collect a node's responses, restarting a broken stream within the request timeout."""
     retry = Retry(connection.deadline().at_s, connection.random)
     while True:
         route = await connection.route_to(node)
@@ -111,7 +111,7 @@ async def _members(connection: Connection) -> tuple[NodeStatus, ...]:
 
 
 async def _next_of(stream: ResponseStream, connection: Connection, address: str) -> Any | None:
-    """Return the next response of a stream that may take long; the node must be awake meanwhile."""
+    """Wait for the next response of a slow stream, for as long as the node stays responsive."""
     reading = asyncio.ensure_future(stream.read())
     try:
         while not reading.done():

@@ -1,4 +1,4 @@
-"""TopicLimits: how much of a topic is kept, as callers say it."""
+"""TopicLimits: the retention and compaction arguments of a topic."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Cleanup: TypeAlias = Literal["delete", "compact"]
 _CLEANUPS: Final[Mapping[object, entry_pb2.Cleanup]] = {
     "delete": entry_pb2.CLEANUP_DELETE,
     "compact": entry_pb2.CLEANUP_COMPACT,
-    # Kafka's: here the limits count for a compacted topic in any case.
+    # Kafka's spelling. Here, retention limits always apply to a compacted topic too.
     "compact,delete": entry_pb2.CLEANUP_COMPACT,
     "delete,compact": entry_pb2.CLEANUP_COMPACT,
 }
@@ -28,7 +28,7 @@ _DURATIONS: Final = ("retention", "min_compaction_lag", "max_compaction_lag", "d
 
 @dataclass(frozen=True, slots=True)
 class TopicLimits:
-    """See AsyncClient.create_topic(). None: nothing is said."""
+    """The topic settings that a caller passed; see AsyncClient.create_topic(). None means unset."""
 
     cleanup: Cleanup | None = None
     retention: Duration | None = None
@@ -45,11 +45,11 @@ class TopicLimits:
     key_guards: bool | None = None
 
     def with_config(self, config: Mapping[str, Any] | None) -> TopicLimits:
-        """Return them with those given by name. Raises UnknownOption."""
+        """Return a copy with the options in `config` applied. Raises UnknownOption."""
         return with_given(self, config or {}, TOPIC_NAMES, others=("name", "partitions"))
 
     def to_message(self) -> entry_pb2.TopicSettings:
-        """Return what is said. Raises UnknownOption, WrongType, InvalidRequest."""
+        """Convert the settings to a protobuf message. Raises UnknownOption, WrongType, InvalidRequest."""
         settings = entry_pb2.TopicSettings()
         if self.cleanup is not None:
             if self.cleanup not in _CLEANUPS:
@@ -70,7 +70,7 @@ class TopicLimits:
             if isinstance(value, str) and name.endswith("_bytes"):
                 value = _size(name, value)
             if value is not None:
-                # Kafka says -1 for "no limit".
+                # Kafka uses -1 for "no limit".
                 setattr(settings, name, max(0, whole_option(name, value, -1, INT64_MAX)))
         return settings
 

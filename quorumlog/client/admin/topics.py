@@ -165,7 +165,7 @@ class AsyncTopicAdmin(Surface):
             if number not in found:
                 raise errors.UnknownPartition(f"{name} has partitions 0 to {len(found) - 1}, got {number}")
             found = {number: found[number]}
-        elif where.offset is not None:  # the same for each, however long they are
+        elif where.offset is not None:  # the same offset for every partition, whatever its length
             ends = await self.end_offsets(name)
             found = {number: min(offset, ends[number]) for number, offset in found.items()}
         starts = [

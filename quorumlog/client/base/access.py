@@ -1,4 +1,4 @@
-"""Values that say what clients may do."""
+"""The value types of access control: grants (ACL entries), rights and users."""
 
 from __future__ import annotations
 
@@ -55,7 +55,10 @@ def wire_rights(
     groups: Iterable[str] | None,
     producers: Iterable[str] | None,
 ) -> entry_pb2.Rights:
-    """Return the message. Raises WrongType, InvalidRequest if there are none: that would mean all of them."""
+    """Build the protobuf Rights.
+
+    Raises WrongType, or InvalidRequest for an empty list, which would mean all.
+    """
     given = {"roles": roles, "topics": topics, "groups": groups, "producers": producers}
     checked = {name: texts(name, value) for name, value in given.items() if value is not None}
     for name, value in checked.items():
@@ -65,12 +68,12 @@ def wire_rights(
 
 
 def grants_of(message: service_pb2.DescribeAccessResponse) -> tuple[Grant, ...]:
-    """Return the values for a message."""
+    """Convert the grants in a protobuf message."""
     return tuple(Grant(each.grant_id, each.clients, _rights(each.rights)) for each in message.grants)
 
 
 def roles_of(message: service_pb2.DescribeAccessResponse) -> dict[str, Rights]:
-    """Return the values for a message."""
+    """Convert the custom roles in a protobuf message."""
     return {each.name: _rights(each.rights) for each in message.roles}
 
 

@@ -1,4 +1,4 @@
-"""Checks the arguments of callers at the call itself: a mistake raises there, before anything is accepted.
+"""Validates arguments at the call site, so that a mistake raises before anything is accepted.
 
 A value of the wrong type raises WrongType (a TypeError), a value out of range InvalidRequest. Both name the
 argument, what is expected and what was given. A checked value has exactly the type that the encoders
@@ -30,12 +30,12 @@ _Message = TypeVar("_Message", bound=Message)
 
 UINT32_MAX: Final = 2**32 - 1
 INT64_MAX: Final = 2**63 - 1
-OFFSET_MAX: Final = INT64_MAX  # no log gets there; the wire's field has one bit more
+OFFSET_MAX: Final = INT64_MAX  # no log reaches this; the protocol's field has one more bit
 PARTITION_MAX: Final = UINT32_MAX
 MS_MAX: Final = 2**31 - 1  # about 25 days: the longest timeout, here and in Kafka's clients
 HEADERS_MAX: Final = RECORD_BYTES_MAX // 4  # of a record: even an empty one takes four bytes
 _TOPIC_LENGTH_SENT: Final = 1_000  # the cluster explains its rules for names up to this length
-_MOST: Final = {  # by the type of a request's field
+_MOST: Final = {  # the maximum for each protobuf field type
     FieldDescriptor.TYPE_UINT32: UINT32_MAX,
     FieldDescriptor.TYPE_UINT64: INT64_MAX,
     FieldDescriptor.TYPE_SINT64: INT64_MAX,
@@ -46,7 +46,7 @@ TIMESTAMP_MS_MAX: Final = (1 << 62) - 1
 
 
 def whole_number(name: str, value: object, least: int, most: int) -> int:
-    """Return a whole number as an int. Raises WrongType (also for a float, and a bool), InvalidRequest."""
+    """Validate an integer argument. Raises WrongType (also for a float or bool), InvalidRequest."""
     number = value if type(value) is int else _index(name, value)
     if not least <= number <= most:
         raise InvalidRequest(f"{name}: expected {least} to {most}, got {shown(number)}")
@@ -54,7 +54,7 @@ def whole_number(name: str, value: object, least: int, most: int) -> int:
 
 
 def partition_number(value: object) -> int:
-    """Return the number of a partition, from 0. Raises WrongType, InvalidRequest."""
+    """Validate a partition number. Raises WrongType, InvalidRequest."""
     return whole_number("partition", value, 0, PARTITION_MAX)
 
 
@@ -83,7 +83,7 @@ def timeout_s(value_ms: object, name: str = "timeout_ms") -> float:
 
 
 def topic_name(value: object) -> str:
-    """Return a topic's name as a plain str; the cluster knows the rules for names.
+    """Return a topic name as a plain str. Only the cluster checks the naming rules.
 
     Raises WrongType, InvalidName.
     """
@@ -95,7 +95,7 @@ def topic_name(value: object) -> str:
 
 
 def text(name: str, value: object) -> str:
-    """Return a plain str that can be sent. Raises WrongType, InvalidRequest."""
+    """Validate a string argument and return it as a plain str. Raises WrongType, InvalidRequest."""
     if not isinstance(value, str):
         raise WrongType(f"{name}: expected a str, got {shown(value)}")
     if len(value) > MESSAGE_BYTES_MAX:
@@ -106,14 +106,14 @@ def text(name: str, value: object) -> str:
 
 
 def texts(name: str, value: Iterable[str]) -> list[str]:
-    """Return several texts as a list; a single str is one of them. Raises WrongType, InvalidRequest."""
+    """Return one string or several as a list. Raises WrongType, InvalidRequest."""
     if not isinstance(value, Iterable):
         raise WrongType(f"{name}: expected a list of strings, got {shown(value)}")
     return [text(name, each) for each in ([value] if isinstance(value, str) else value)]
 
 
 def request(kind: type[_Message], **given: Any) -> _Message:
-    """Return a request made of a caller's arguments, which its fields are named after.
+    """Build a protobuf request from arguments that are named after its fields.
 
     Raises WrongType, InvalidRequest.
     """
@@ -128,7 +128,7 @@ def request(kind: type[_Message], **given: Any) -> _Message:
 
 
 def content(name: str, value: object) -> bytes | None:
-    """Return a value's or key's bytes, copied if the caller could still change them. Raises WrongType."""
+    """Return a key or value as bytes, copying it if it is mutable. Raises WrongType."""
     if value is None or type(value) is bytes:
         return value
     if not isinstance(value, bytes | bytearray | memoryview):
@@ -158,7 +158,7 @@ def header_pairs(headers: object) -> Headers:
 
 
 def list_of(name: str, value: list[_Item] | None) -> list[_Item]:
-    """Return the caller's list, or a new one. Raises WrongType."""
+    """Return an iterable as a list, without copying a list. Raises WrongType."""
     if value is None:
         return []
     if not isinstance(value, list):
@@ -167,13 +167,13 @@ def list_of(name: str, value: list[_Item] | None) -> list[_Item]:
 
 
 def callback(name: str, value: Callable[..., object] | None) -> None:
-    """Check that a callback can be called. Raises WrongType."""
+    """Raise WrongType unless the value is callable or None."""
     if value is not None:
         function(name, value)
 
 
 def function(name: str, value: object) -> None:
-    """Check that a function was given. Raises WrongType."""
+    """Raise WrongType unless the value is callable."""
     if not callable(value):
         raise WrongType(f"{name}: expected a function, got {shown(value)}")
 
@@ -204,7 +204,7 @@ def _index(name: str, value: object) -> int:
 
 
 def _utf8(name: str, value: str) -> str:
-    """Return a plain str that can be sent."""
+    """Return a plain str, after checking that it can be encoded as UTF-8."""
     try:
         str.encode(value)
     except UnicodeEncodeError:
@@ -213,7 +213,7 @@ def _utf8(name: str, value: str) -> str:
 
 
 def shown(value: object) -> str:
-    """Return a short description of a value that may be anything."""
+    """Return a short description of any value, for error messages."""
     try:
         text = repr(value[:101] if type(value) in (str, bytes, list) else value)  # type: ignore[index]
     except Exception:  # noqa: BLE001 - the caller's own repr(): the message must name the argument anyway

@@ -25,7 +25,7 @@ _EXIT_WAIT_S: Final = 5.0  # the same as a producer's default exit_flush_ms
 
 class _ThisThread(threading.local):
     is_shared_loop = False
-    is_callback = False  # it serves a CallbackThread
+    is_callback = False  # True in the thread of a CallbackThread
 
 
 this_thread: Final = _ThisThread()

@@ -1,4 +1,4 @@
-"""Why an attempt got no answer, in a few words. Every link names causes by these; retries depend on them."""
+"""Short descriptions of connection failures. All transports use these, and retries depend on them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ NOT_GRPC = "not a gRPC server"
 NO_PONG = "keepalive timeout"
 _SLOW_CONNECT = "connection timed out"
 
-# The request never left: a write that failed so was surely not applied.
+# The request was never sent, so a write that failed this way was not applied.
 NEVER_SENT = (
     "connection refused",
     "the name does not resolve",
@@ -19,9 +19,9 @@ NEVER_SENT = (
     "no response to the handshake",
     _SLOW_CONNECT,
 )
-# The attempt failed within a round trip: asking the same node again costs no more time.
+# The attempt failed within a round trip, so retrying the same node is cheap.
 SEEN_AT_ONCE = (*(each for each in NEVER_SENT if each != _SLOW_CONNECT), CLOSED_BY_PEER, "connection reset")
-# Nothing at all came from the node's machine, or from its process.
+# The node's machine or process did not respond at all.
 SILENT = (
     "no route to host",
     "network is unreachable",
@@ -31,7 +31,7 @@ SILENT = (
     NO_PONG,
 )
 
-# gRPC tells causes apart only in prose. Its core has used these phrases for years.
+# gRPC distinguishes causes only in its message text. These phrases have been stable for years.
 _CAUSES = (
     ("DNS resolution failed", "the name does not resolve"),
     ("errors resolving", "the name does not resolve"),
@@ -60,5 +60,5 @@ _CAUSES = (
 
 
 def cause_of(details: str) -> str:
-    """Return the cause in gRPC's prose, in a few words; unknown text as it is."""
+    """Map gRPC's error text to a short cause. Unknown text is returned unchanged."""
     return next((cause for phrase, cause in _CAUSES if phrase in details), details)

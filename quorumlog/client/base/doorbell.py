@@ -1,4 +1,4 @@
-"""Doorbell: call_soon_threadsafe() with less work. It shortens a blocking send() by about 20 us."""
+"""A cheaper call_soon_threadsafe(), which shortens a blocking send() by about 20 us."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ _ONE: Final = (1).to_bytes(8, sys.byteorder)
 
 
 class Doorbell:
-    """Create it before the loop runs, and close it after the loop has stopped."""
+    """Schedules calls on an event loop from other threads. Create it before the loop runs; close it after."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._calls: deque[Callable[[], None]] = deque()
-        self._event: FileIO | None = None  # only Linux has one
+        self._event: FileIO | None = None  # an eventfd, only on Linux
         if hasattr(os, "eventfd"):
             self._event = FileIO(os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC), "r+")
             Context().run(loop.add_reader, self._event, self._answer, self._event)
 
     def ring(self, function: Callable[[], None]) -> None:
-        """Have the loop call a function that raises nothing and needs no context variables."""
+        """Schedule a function on the loop. It must not raise or depend on context variables."""
         if self._event is None:
             self._loop.call_soon_threadsafe(function)
         else:
@@ -40,5 +40,5 @@ class Doorbell:
 
     def _answer(self, event: FileIO) -> None:
         event.read(len(_ONE))
-        for _ in range(len(self._calls)):  # later ones have rung again
+        for _ in range(len(self._calls)):  # calls added meanwhile have their own wake-up
             self._calls.popleft()()

@@ -18,7 +18,7 @@ def parse_duration(text: str) -> dt.timedelta:
 
 
 def duration_ms(name: str, value: object) -> int:
-    """Return an argument in milliseconds: a timedelta, or such as "90s". Raises WrongType, InvalidRequest."""
+    """Convert a timedelta, or text such as "90s", to milliseconds. Raises WrongType, InvalidRequest."""
     try:
         found = parse_duration(value) if isinstance(value, str) else value
     except ValueError as error:

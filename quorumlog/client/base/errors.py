@@ -69,11 +69,11 @@ class QuorumlogError(Exception):
     `hint`, `attempts`: a suggested next step, and the Attempt at each address.
     """
 
-    __slots__ = ("_hidden_cause",)  # beside __dict__: pickling and copying leave it behind
+    __slots__ = ("_hidden_cause",)  # not in __dict__, so that pickling and copying omit it
 
     code: ClassVar[str] = "ERROR"
     retriable: ClassVar[bool] = False
-    shows_cause: ClassVar[bool] = False  # its cause may be the caller's own code: a traceback prints it
+    shows_cause: ClassVar[bool] = False  # True if the cause may be the caller's code, so tracebacks show it
     outcome_unknown: bool = False
     default_hint: ClassVar[str] = ""
 
@@ -90,7 +90,7 @@ class QuorumlogError(Exception):
         self.attempts = tuple(attempts)
         self.metadata = dict(metadata or {})
         self.hint = hint or self.default_hint.replace("NAME", self.metadata.get("topic", "NAME"))
-        self.answered = False  # True: a node said so; False: it was found out here
+        self.answered = False  # True if a node reported the error, False if the client detected it
         self.repeated = False  # True: an earlier attempt of the same request may have been applied
         self._hidden_cause: BaseException | None = None
 
@@ -101,7 +101,7 @@ class QuorumlogError(Exception):
 
     def hide_cause(self) -> None:
         """Omit the cause from the traceback, unless it tells the caller more than the message."""
-        if not (self.shows_cause or type(self) is QuorumlogError):  # the root itself stands for a bug
+        if not (self.shows_cause or type(self) is QuorumlogError):  # a plain QuorumlogError indicates a bug
             self._hidden_cause, self.__cause__ = self.cause, None
         self.__suppress_context__ = self.__cause__ is not None
 
@@ -631,7 +631,7 @@ class MissingExtra(QuorumlogError):
     code = "MISSING_EXTRA"
 
 
-# Reasons on the wire (ErrorInfo.reason, Failure.reason) that are not simply a class's own code.
+# Reason codes (ErrorInfo.reason, Failure.reason) that map to a class with a different code.
 _ALIASES: dict[str, type[QuorumlogError]] = {"BAD_CHECKSUM": InvalidBatch}
 
 

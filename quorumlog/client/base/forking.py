@@ -1,4 +1,4 @@
-"""A forked child can use nothing that was made before the fork, and gRPC only if the parent never did.
+"""Fork detection. A child cannot use objects created before the fork, nor gRPC if the parent used it.
 
 A fork copies one thread. The event loop thread and gRPC's own threads stay behind in the parent, so a client
 of the parent would wait for ever in the child. gRPC cannot start again in a child of a process that has used
@@ -25,7 +25,7 @@ _HINT = "create clients after forking, or start processes with the spawn method 
 
 _generation = 0  # forks between the first process and this one
 _is_grpc_used = False  # this process has opened a channel
-_is_grpc_inherited = False  # a process that this one was forked from had
+_is_grpc_inherited = False  # an ancestor process has opened one
 _owners: WeakSet[object] = WeakSet()  # of channels and calls
 
 
@@ -35,18 +35,18 @@ def generation() -> int:
 
 
 def check_made_here(made_in: int, what: str) -> None:
-    """Raise ForkedClient if `what` was made in a parent of this process; `made_in`: its generation()."""
+    """Raise ForkedClient if `what` was created in an ancestor process, whose generation() was `made_in`."""
     if made_in != _generation:
         raise ForkedClient(f"the {what} was created before this process was forked", hint=_HINT)
 
 
 def keep_in_children(owner: object) -> None:
-    """Let no child destroy what `owner` refers to: channels and calls of gRPC."""
+    """Prevent forked children from destroying `owner`, which holds gRPC channels or calls."""
     _owners.add(owner)
 
 
 def use_grpc() -> None:
-    """Remember that a channel is opened. Raises ForkedClient if gRPC cannot work in this process."""
+    """Record that this process uses gRPC. Raises ForkedClient if gRPC cannot work in it."""
     global _is_grpc_used
     if _is_grpc_inherited:
         raise ForkedClient(

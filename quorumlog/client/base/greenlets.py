@@ -1,4 +1,4 @@
-"""gevent replaces parts of Python that event loops and threads need: the client refuses to hang."""
+"""Detects gevent's monkey patching, under which the client's event loop and threads would hang."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 from queue import SimpleQueue
 from typing import Any, TypeAlias
 
-# What a call returned, and what it raised. A future refuses StopIteration, and SystemExit would end the loop.
+# A call's result and exception. Futures reject StopIteration, and SystemExit would stop the loop.
 Outcome: TypeAlias = tuple[Any, BaseException | None]
 
 
@@ -25,7 +25,7 @@ class HandlerThread:
         self._thread = threading.Thread(target=self._serve, name="quorumlog-handler", daemon=True)
 
     def call(self, function: Callable[..., Any], *arguments: object) -> asyncio.Future[Outcome]:
-        """Call a function there, in the caller's context."""
+        """Call a function in the thread, with the caller's context variables."""
         if self._thread.ident is None:
             self._thread.start()
         context = contextvars.copy_context()
@@ -34,7 +34,7 @@ class HandlerThread:
         return outcome
 
     def stop(self, grace_s: float) -> None:
-        """End the thread after its call. The process does not exit before that, for at most `grace_s`."""
+        """Stop the thread after its current call. Process exit waits up to `grace_s` for that."""
         self._calls.put(None)
         if grace_s > 0 and self._thread.ident is not None:
             wait_s = min(grace_s, threading.TIMEOUT_MAX)

@@ -1,7 +1,7 @@
 """Names that users of Kafka's clients look for, and their equivalents here. No I/O.
 
-One table for methods ("Consumer.poll") and arguments ("group_id"). An entry goes when the thing itself comes;
-a test says so.
+One table for methods ("Consumer.poll") and arguments ("group_id"). Remove a hint when its feature is
+implemented; a test enforces this.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _FSYNC: Final = "the cluster setting log.sync decides when nodes fsync"
 _BY_ITSELF: Final = "it is not needed: the client sends in the background"
 
 INSTEAD: Final = {
-    # Of consumer groups.
+    # Consumer groups.
     "Consumer.unsubscribe": "call assign([]) to stop reading",
     "Consumer.subscription": "assignment() returns the partitions",
     "Consumer.commit_async": "call commit(), which waits for the response",
@@ -35,7 +35,7 @@ INSTEAD: Final = {
     "Producer.send_offsets_to_transaction": "use `with client.transaction() as tx: tx.commit(consumer)`",
     "transactional_id": "use client.outbox(name), which is a named producer",
     "isolation_level": "consumers only ever read committed records",
-    # Under another name, or in another place.
+    # Available under another name or on another class.
     "Client.produce": _PRODUCER,
     "Client.send": _PRODUCER,
     "Client.subscribe": _CONSUMER,
@@ -116,10 +116,10 @@ KAFKA_TOPIC_PREFIXES: Final = (
 
 
 class Elsewhere:
-    """Stands for a method that other clients have, and names its equivalent here. hasattr() does not see it.
+    """A placeholder for a method that other clients have. It names the equivalent, and hasattr() is False.
 
-    A class with __getattr__ would do the same, but Python looks up all attributes of such a class slowly:
-    submit() took a third longer.
+    __getattr__ could do the same, but it slows every attribute lookup on the class: submit() took a third
+    longer.
     """
 
     def __init__(self, name: str, instead: str) -> None:
@@ -131,7 +131,7 @@ class Elsewhere:
         try:
             raise AttributeError(said, name=self._name, obj=None)
         except AttributeError as error:
-            error.__traceback__ = None  # the caller's line says it all
+            error.__traceback__ = None  # the caller's own line is enough
             raise
 
 

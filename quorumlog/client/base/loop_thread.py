@@ -22,12 +22,12 @@ from quorumlog.client.base.surface import shorten
 
 _Result = TypeVar("_Result")
 
-# Python shows a signal to the main thread only when that wakes up.
+# Python handles signals only when the main thread wakes up.
 _LOOK_AGAIN_S = 0.5
 
 
 def _acquired(ended: threading.Lock) -> bool:
-    """Wait a while for the loop to release a lock. False: it has not."""
+    """Wait briefly for the loop to release a lock, and return whether it did."""
     if ended.acquire(timeout=_LOOK_AGAIN_S):
         return True
     with callback_locks_released():  # the call may be waiting for one of them
@@ -46,7 +46,10 @@ class _Call(Generic[_Result]):
         make: Callable[[], Coroutine[Any, Any, _Result]],
         drop: Callable[[], None] | None = None,
     ) -> None:
-        """`make` makes the coroutine, on the loop; `drop` is called instead if the thread was interrupted."""
+        """`make` creates the coroutine on the loop.
+
+        `drop` is called instead if the thread was interrupted.
+        """
         self._make = make
         self._drop = drop
         self._task: asyncio.Future[_Result] | None = None
@@ -67,7 +70,7 @@ class _Call(Generic[_Result]):
     # On the loop.
 
     def start(self) -> None:
-        """Begin, unless the thread does not wait any more."""
+        """Start the coroutine, unless the calling thread was interrupted."""
         if not self.interrupted:
             self._task = asyncio.ensure_future(self._make())
             self._task.add_done_callback(self._done)
@@ -75,23 +78,22 @@ class _Call(Generic[_Result]):
             self._drop()
 
     def cancel(self) -> None:
-        """End the work: the thread does not wait any more."""
+        """Cancel the coroutine after the calling thread was interrupted."""
         if self._task is not None:
             self._task.cancel()
 
     def _done(self, task: asyncio.Future[_Result]) -> None:
         if not task.cancelled():
-            task.exception()  # it is no loss if the thread was interrupted
+            task.exception()  # mark it retrieved, in case the thread was interrupted
         self._ended.release()
 
 
 class LoopThread:
     """One event loop in a daemon thread, shared by all synchronous clients of the process.
 
-    Shared because grpc.aio serves a process best through one loop. It starts with the first client and
-    stays: an idle loop costs nothing, and stopping it under a late callback costs a hang. A forked child
-    has no such thread: objects made before the fork raise ForkedClient there, and its own clients share
-    a new one.
+    It is shared because grpc.aio works best with one loop per process. It starts with the first client and
+    never stops: an idle loop costs nothing, and stopping it during a late callback could hang. A forked child
+    does not inherit the thread: older objects raise ForkedClient there, and new clients share a new thread.
     """
 
     _shared: ClassVar[dict[int, LoopThread]] = {}  # by number, from 0 on; the last one is in use
@@ -99,7 +101,7 @@ class LoopThread:
     def __init__(self) -> None:
         refuse_gevent()
         self._generation = forking.generation()
-        # Not Thread.is_alive(): a signal that interrupts that makes a thread that lives look ended.
+        # Not Thread.is_alive(): if a signal interrupts that call, a live thread appears to have ended.
         self._has_ended = False
         self._loop = asyncio.new_event_loop()
         self.doorbell = Doorbell(self._loop)
@@ -113,10 +115,10 @@ class LoopThread:
 
     @classmethod
     def shared(cls) -> LoopThread:
-        """Return the thread of this process.
+        """Return this process's shared thread, starting it if necessary.
 
-        Without a lock: Python 3.14 may raise KeyboardInterrupt when `with` has taken it and not begun its
-        block, and no one would give it back.
+        This takes no lock: Python 3.14 may raise KeyboardInterrupt after `with` has acquired a lock but
+        before its block begins, which would leak the lock.
         """
         while True:
             number = len(cls._shared)
@@ -129,11 +131,11 @@ class LoopThread:
 
     @property
     def is_inherited(self) -> bool:
-        """True in a child that was forked since: its thread is the parent's."""
+        """Whether this process is a forked child, and the thread belongs to its parent."""
         return self._generation != forking.generation()
 
     def check_process(self) -> None:
-        """Raise ForkedClient in a child that was forked since: a callback lock may stay held there."""
+        """Raise ForkedClient in a forked child, where a callback lock may be held forever."""
         forking.check_made_here(self._generation, "client")
 
     @property
@@ -143,11 +145,11 @@ class LoopThread:
 
     @property
     def is_ready(self) -> bool:
-        """True if the calling thread may do a call's work itself instead of on the loop.
+        """Whether the calling thread may do a call's work itself instead of on the loop.
 
         False if call() would raise, or if the work could overtake an interrupted call that is still running.
         """
-        return not (  # `may_block`, written out: every record passes here
+        return not (  # `may_block`, inlined because this runs for every record
             self._interrupted
             or self._has_ended
             or self._generation != forking.generation()
@@ -157,7 +159,7 @@ class LoopThread:
 
     @property
     def may_block(self) -> bool:
-        """True if the calling thread can wait for the loop; else call() raises."""
+        """Whether the calling thread may wait for the loop. If not, call() raises."""
         return not (
             self._has_ended
             or self._generation != forking.generation()
@@ -171,9 +173,10 @@ class LoopThread:
             self._check_usable()
 
     def run(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:
-        """Run a coroutine there and return its result. Ctrl-C cancels it and raises here.
+        """Run a coroutine on the loop and return its result. Ctrl-C cancels it and is re-raised here.
 
-        A result that has come by then is lost: a coroutine that takes records keeps them there instead.
+        A result that has already arrived is then lost, so a coroutine that takes records must keep them
+        itself.
         """
         try:
             self._check_usable()
@@ -183,9 +186,10 @@ class LoopThread:
         return self._result_of(_Call(lambda: coroutine, coroutine.close))
 
     def run_to_end(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        """As `run`, for a coroutine that calls the program's functions and cleans up within a bounded time.
+        """Like `run`, for a coroutine that calls application code and cleans up within a bounded time.
 
-        After Ctrl-C it waits for that cleanup. SystemExit is raised here: there it would end the shared loop.
+        After Ctrl-C, this waits for the cleanup. SystemExit is re-raised in the calling thread, because it
+        would stop the shared loop.
         """
         tasks: list[asyncio.Task[Any]] = []
 
@@ -211,7 +215,7 @@ class LoopThread:
             raise ending
 
     def end(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        """Run a coroutine that closes something; in a forked child that is left to the parent."""
+        """Run a coroutine that closes something. In a forked child, skip it: the parent owns the resource."""
         if self.is_inherited:
             coroutine.close()
             return
@@ -221,7 +225,7 @@ class LoopThread:
             log_relay.flush()
 
     def _check_usable(self) -> None:
-        """Raise ForkedClient, ClientClosed; else a call would wait for a thread that does not run."""
+        """Raise ForkedClient or ClientClosed if the loop's thread is not running."""
         forking.check_made_here(self._generation, "client")
         if sys.is_finalizing() or self._has_ended:
             raise ClientClosed("the interpreter is shutting down; close clients before the program exits")
@@ -229,7 +233,7 @@ class LoopThread:
             raise RuntimeError("the synchronous client was called from its own event loop: use AsyncClient")
 
     def call(self, function: Callable[..., Coroutine[Any, Any, _Result]], *arguments: Any) -> _Result:
-        """As `run`, if the call may be interrupted any time: the coroutine is made there, or not at all."""
+        """Like `run`, but safe to interrupt at any point, because the coroutine is created on the loop."""
         try:
             self._check_usable()
             return self._result_of(_Call(lambda: function(*arguments)))
@@ -253,20 +257,20 @@ class LoopThread:
         self._interrupted.discard(call)
 
     def begin(self, coroutine: Coroutine[Any, Any, _Result]) -> concurrent.futures.Future[_Result]:
-        """Run a coroutine there, without waiting for it."""
+        """Start a coroutine on the loop without waiting for it."""
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
 
     def call_soon(self, function: Callable[[], None]) -> None:
-        """Call a function there, without waiting for it."""
+        """Schedule a function on the loop without waiting for it."""
         self._loop.call_soon_threadsafe(function)
 
     @classmethod
     def _forget_parent(cls) -> None:
-        """In a forked child."""
+        """Reset the shared thread in a forked child."""
         cls._shared = {}
 
     def stop(self) -> None:
-        """End the thread; not for the shared one, which others may need."""
+        """Stop the thread. Never call this on the shared one."""
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
 
@@ -277,7 +281,7 @@ class LoopThread:
             self._loop.run_forever()
         finally:
             self._has_ended = True
-            # Threads that wait for one of these get an error.
+            # Threads that wait for one of these tasks get an error.
             tasks = asyncio.all_tasks(self._loop)
             for task in tasks:
                 task.cancel()

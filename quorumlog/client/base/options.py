@@ -1,4 +1,4 @@
-"""Options by name: ours, Kafka's if they mean the same, and for anything else the nearest valid one.
+"""Resolves option names. Kafka's equivalent names are accepted, and unknown names get a suggestion.
 
 Names may be dotted or with underscores: "linger.ms" is linger_ms.
 """
@@ -44,9 +44,9 @@ _MOST = {"max_fetch_bytes": UINT32_MAX, "session_timeout_ms": 600_000}  # what t
 def with_given(
     options: _Options, given: Mapping[str, Any], names: Mapping[str, str], others: Collection[str] = ()
 ) -> _Options:
-    """Return the options (a dataclass) with those given by name. Raises UnknownOption.
+    """Return a copy of the dataclass `options` with the `given` values applied. Raises UnknownOption.
 
-    `names`: other names that mean the same. `others`: of the call's other arguments, to suggest.
+    `names` maps aliases to fields. `others` are the call's other arguments, which are used for suggestions.
     """
     if not given:
         return options
@@ -67,9 +67,9 @@ def with_given(
 
 
 def sorted_out(known: Collection[str], named: Mapping[str, Any]) -> dict[str, Any]:
-    """Return arguments such that a method with these names can take them. Raises UnknownOption.
+    """Return keyword arguments that fit a method with the `known` parameters. Raises UnknownOption.
 
-    If it takes a `config`, names that it does not know may be Kafka's.
+    If the method takes a `config`, unknown names go there, because they may be Kafka's.
     """
     unknown = {name: value for name, value in named.items() if name not in known}
     if "config" not in known:
@@ -80,9 +80,9 @@ def sorted_out(known: Collection[str], named: Mapping[str, Any]) -> dict[str, An
 
 
 def check_numbers(options: object, least: Mapping[str, int]) -> None:
-    """Check that fields are whole numbers, each at least so much, and make them ints. Raises UnknownOption.
+    """Check that fields are integers of at least `least`, and convert them to int. Raises UnknownOption.
 
-    At most what the wire can carry, and what a clock can add: 25 days for a name that ends in `_ms`.
+    The upper limit is what the protocol can carry, or 25 days for a name that ends in `_ms`.
     """
     for name, smallest in least.items():
         most = _MOST.get(name, MS_MAX if name.endswith("_ms") else INT64_MAX)
@@ -90,7 +90,7 @@ def check_numbers(options: object, least: Mapping[str, int]) -> None:
 
 
 def whole_option(name: str, value: object, least: int, most: int) -> int:
-    """Return an option that is a whole number. Raises UnknownOption."""
+    """Validate an integer option. Raises UnknownOption."""
     try:
         return whole_number(name, value, least, most)
     except (TypeError, InvalidRequest):

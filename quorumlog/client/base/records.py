@@ -1,4 +1,4 @@
-"""The results of a consumer: records one by one, or a batch's columns at once."""
+"""Record and RecordBatch, the values that a consumer returns."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quorumlog.proto.batch import BatchColumns
 K = TypeVar("K", default=bytes)  # the types of keys and values: bytes, or a deserializer's results
 V = TypeVar("V", default=bytes)
 
-_RECORDS_AT_ONCE = 16_384  # whose columns records() copies: a batch may have millions
+_RECORDS_AT_ONCE = 16_384  # records() copies columns in chunks: a batch may have millions
 _EPOCH = dt.datetime.fromtimestamp(0, dt.UTC)
 _EARLIEST = dt.datetime.min.replace(tzinfo=dt.UTC)
 _LATEST = dt.datetime.max.replace(tzinfo=dt.UTC)
@@ -58,8 +58,8 @@ class RecordBatch:
     base_offset: int
     append_time_ms: int
     columns: BatchColumns
-    first: int = 0  #: positions in the columns: earlier records were not asked for
-    last: int = 0  #: one after the last one wanted
+    first: int = 0  #: The position of the first record in the columns.
+    last: int = 0  #: The position after the last record.
     fence: int = 0  #: The fencing token; see `Record.fence`.
 
     def __len__(self) -> int:
@@ -113,9 +113,9 @@ class RecordBatch:
             self.values,
             [headers.get(at, ()) for at in range(self.first, self.last)] if headers else repeat(()),
             repeat(self.fence),
-            strict=False,  # the repeated ones have no end
+            strict=False,  # the repeat() columns are endless
         )
-        # As Record._make, without a Python call for each.
+        # Like Record._make, but without a Python call per record.
         return map(tuple.__new__, repeat(Record), columns)
 
     def _part(self, first: int) -> RecordBatch:

@@ -1,4 +1,4 @@
-"""Whether to try again, and when. No I/O: clock and randomness are arguments."""
+"""Retry policy and backoff. No I/O: the clock and randomness are arguments."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from dataclasses import dataclass, field
 from quorumlog.client.base import causes, errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 
-# With less time than this a node's answer would be cut off, and the error would say less than the one before.
+# A shorter attempt would only time out, and its error would be less informative than the previous one.
 ATTEMPT_S_MIN = 0.1
-MAX_ATTEMPTS_KEPT = 16  # of the attempts that an error lists: enough for every endpoint and the last rounds
+MAX_ATTEMPTS_KEPT = 16  # listed in an error: enough for every endpoint and the last rounds
 
 
 @dataclass(frozen=True, slots=True)
 class Backoff:
-    """Exponential pauses with jitter: between half of the full pause and all of it.
+    """Exponential backoff with jitter, between half of the full delay and all of it.
 
-    An election takes 0.4 to 0.8 s, so that pauses above 100 ms would be most of a failover.
+    An election takes 0.4 to 0.8 s, so delays above 100 ms would dominate a failover.
     """
 
     first_s: float = 0.01
@@ -25,18 +25,18 @@ class Backoff:
     factor: float = 2.0
 
     def pause_s(self, failures: int, random: Callable[[], float]) -> float:
-        """Return the pause after the `failures`-th failure in a row (from 1)."""
+        """Return the delay after `failures` consecutive failures (at least 1)."""
         full = min(self.most_s, self.first_s * self.factor ** min(failures - 1, 32))
         return full * (0.5 + 0.5 * random())
 
 
 @dataclass(slots=True)
 class Retry:
-    """The course of one request over its attempts.
+    """The retry state of one request.
 
-    - It ends at `deadline_s`, whatever happens.
-    - An error that says that the request can never work ends it at once.
-    - `ambiguous` is true from the first attempt on that may have been applied without our knowing.
+    - It always ends at `deadline_s`.
+    - A non-retriable error ends it immediately.
+    - `ambiguous` is set once any attempt may have been applied without a response.
     """
 
     deadline_s: float
@@ -48,7 +48,7 @@ class Retry:
     strangers: set[str] = field(default_factory=set)
 
     def after(self, error: QuorumlogError, now_s: float) -> float | None:
-        """Return the seconds to wait before the next attempt, or None: give up and raise `verdict`."""
+        """Return the seconds to wait before the next attempt, or None to give up and raise `verdict`."""
         self.failures += 1
         self.attempts.extend(error.attempts)
         del self.attempts[:-MAX_ATTEMPTS_KEPT]
@@ -61,7 +61,7 @@ class Retry:
         return pause_s if now_s + pause_s + ATTEMPT_S_MIN < self.deadline_s else None
 
     def _is_new_stranger(self, error: QuorumlogError) -> bool:
-        """True if no node said this, but another server at that address: once each, ask another."""
+        """Return whether the error came from a server that is not a node, at an address not seen before."""
         if not isinstance(error, errors.Unsupported) or error.answered:
             return False
         addresses = {attempt.address for attempt in error.attempts}
@@ -70,19 +70,19 @@ class Retry:
         return is_new
 
     def _pause_s(self, error: QuorumlogError) -> float:
-        # A follower that names its leader costs no pause, unless nodes keep pointing at each other.
+        # Follow a redirect to the leader without a delay, unless nodes keep redirecting to each other.
         if isinstance(error, errors.NotLeader) and error.leader_address and self.failures <= 2:
             return 0.0
         return self.backoff.pause_s(self.failures, self.random)
 
     def verdict(self, error: QuorumlogError, *, write: bool) -> QuorumlogError:
-        """Return the error to raise in the end: the last one, with every endpoint tried and why."""
+        """Return the final error: the last one, with every endpoint that was tried and why it failed."""
         if write and self.ambiguous and error.retriable:
             message = f"request timed out; it may or may not have been applied: {error.message}"
             return errors.OutcomeUnknown(message, attempts=unique(self.attempts))
         if not write and isinstance(
             error, errors.OutcomeUnknown
-        ):  # a node's words for "the leader is silent"
+        ):  # the node reports that the leader is unresponsive
             return errors.Timeout(error.message, attempts=unique(self.attempts))
         error.attempts = unique(self.attempts)
         error.repeated = write and self.ambiguous
@@ -90,9 +90,9 @@ class Retry:
 
 
 def may_be_applied(error: QuorumlogError) -> bool:
-    """Say whether a write that failed with `error` may have been applied nevertheless.
+    """Return whether a write that failed with `error` may still have been applied.
 
-    A lost connection does not tell whether the request was read; a refused one does.
+    That is possible after a lost connection, but not after a refused one.
     """
     if isinstance(error, errors.ConnectionFailed):
         return not all(attempt.cause.startswith(causes.NEVER_SENT) for attempt in error.attempts)
@@ -101,9 +101,9 @@ def may_be_applied(error: QuorumlogError) -> bool:
 
 
 def was_silent(error: QuorumlogError) -> bool:
-    """Say whether a node was waited for in vain, so that asking it again may cost as much time.
+    """Return whether the attempt timed out, so that retrying the same node may be as slow.
 
-    A connection that is refused, reset or closed shows at once, and a node that was started again answers.
+    A refused, reset or closed connection fails immediately, and the node may respond after a restart.
     """
     if isinstance(error, errors.ConnectionFailed):
         return not all(attempt.cause.startswith(causes.SEEN_AT_ONCE) for attempt in error.attempts)
@@ -111,5 +111,5 @@ def was_silent(error: QuorumlogError) -> bool:
 
 
 def unique(attempts: list[Attempt]) -> tuple[Attempt, ...]:
-    """Return each endpoint and cause once, the latest ones, oldest first."""
+    """Return the most recent attempts, oldest first, without repeating an endpoint and cause."""
     return tuple(reversed(dict.fromkeys(reversed(attempts))))

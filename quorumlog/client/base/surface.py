@@ -1,4 +1,4 @@
-"""Errors as callers see them: their own line, one sentence and a hint. Every public error passes here.
+"""Shortens the traceback of every public error to the caller's own line, a message and a hint.
 
     Traceback (most recent call last):
       File "shop.py", line 6, in <module>
@@ -24,9 +24,9 @@ from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.kafka_names import methods_elsewhere
 from quorumlog.client.base.options import sorted_out
 
-# The methods with underscores that callers run into.
+# The special methods that are part of the public API.
 _SPECIAL = ("__init__", "__enter__", "__exit__", "__aenter__", "__aexit__")
-# Modules that call the caller's functions, and the loop's thread, which passes on their tracebacks.
+# Modules that call application code, and the loop's thread, which forwards its tracebacks.
 _CALLING_OUT = (
     "outgoing",
     "deserializers",
@@ -36,22 +36,22 @@ _CALLING_OUT = (
     "loop_thread",
     "callback_lock",
 )
-# Modules without a line worth printing: the caller chose one of our serializers.
+# Modules whose frames are omitted too, such as a built-in serializer that the caller chose.
 _CHOSEN = ("serializers", "loop_thread")
 # A frame in one of these packages is not the caller's.
 _OWN_PACKAGES = ("quorumlog", "grpc", "asyncio", "concurrent")
 
 
 class Surface:
-    """Base of the classes that callers use: their methods raise errors as described above.
+    """The base of the public classes, whose methods raise errors with shortened tracebacks.
 
-    They also take options by Kafka's names, and name the equivalents of other unknown arguments and methods.
+    They also accept options by Kafka's names, and suggest equivalents for unknown arguments and methods.
     """
 
     def __init_subclass__(cls, *, written_out: Collection[str] = (), **others: Any) -> None:
-        """`written_out`: methods that call shorten() themselves, or nothing.
+        """Wrap the public methods, except those in `written_out`, which call shorten() themselves if needed.
 
-        Those that are called for each record, and those whose result must survive an interruption.
+        Those are the methods that run for each record, and those whose result must survive an interruption.
         """
         super().__init_subclass__(**others)
         for name, member in list(vars(cls).items()):
@@ -63,12 +63,12 @@ class Surface:
                 setattr(cls, name, elsewhere)
 
     def __dir__(self) -> list[str]:
-        """Return the names that are there."""
+        """List the attributes, without the placeholders for missing methods."""
         return [name for name in super().__dir__() if hasattr(type(self), name) or name in vars(self)]
 
 
 def shorten(error: Exception) -> None:
-    """Prepare an error for the caller. A bare `raise` has to follow: it adds no line of ours any more."""
+    """Remove the library's frames from an error. Follow this with a bare `raise`, which adds none."""
     if isinstance(error, QuorumlogError):
         error.hide_cause()
         error.__context__ = _handled_by_caller(error)
@@ -80,14 +80,14 @@ def shorten(error: Exception) -> None:
         error.__traceback__ = None
         if error.__cause__ is not None:
             error.__cause__.__traceback__ = _theirs(error.__cause__.__traceback__)
-    elif error.__traceback__ is not None:  # its first line is where this is called
+    elif error.__traceback__ is not None:  # its first frame is the caller of shorten()
         error.__traceback__ = _theirs(error.__traceback__.tb_next)
 
 
 def _theirs(traceback: TracebackType | None) -> TracebackType | None:
-    """Return the part of a traceback that lies in a function of the caller's, such as a serializer.
+    """Return the part of a traceback that is in application code, such as a serializer.
 
-    Without one it is a bug of ours, and every line counts.
+    If there is none, the error is a bug in the library, and every frame matters.
     """
     below, last = traceback, ""
     while below is not None and _is_own(below.tb_frame):
@@ -97,7 +97,7 @@ def _theirs(traceback: TracebackType | None) -> TracebackType | None:
 
 
 def _handled_by_caller(error: QuorumlogError) -> BaseException | None:
-    """Return the exception that the caller was handling when it called; None: there was none."""
+    """Return the exception that the caller was handling when it made the call, if any."""
     context = error.__context__
     while context is not None and context is not error:
         if context.__traceback__ is not None and not _is_own(context.__traceback__.tb_frame):
@@ -111,7 +111,7 @@ def _is_own(frame: FrameType) -> bool:
 
 
 def _guarded(method: FunctionType) -> Callable[..., Any]:
-    """Return the method with all that Surface promises. Generators are left as they are."""
+    """Wrap a method with argument handling and traceback shortening. Generators are not wrapped."""
     parameters = signature(method).parameters.values()
     known = frozenset(each.name for each in parameters if each.kind is not Parameter.VAR_POSITIONAL)
 

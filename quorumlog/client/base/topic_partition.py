@@ -19,7 +19,7 @@ class TopicPartition(NamedTuple):
     partition: int
 
 
-# An offset for each partition. Mappings are invariant in their keys, so that type checkers need both.
+# An offset for each partition. Mapping keys are invariant, so type checkers need both forms.
 Offsets: TypeAlias = Mapping[TopicPartition, int] | Mapping[tuple[str, int], int]
 
 

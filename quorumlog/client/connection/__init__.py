@@ -1,1 +1,1 @@
-"""The way to the cluster: endpoints, channels, retries, TLS."""
+"""Connections to the cluster: endpoints, discovery, retries and TLS."""

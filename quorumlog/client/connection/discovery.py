@@ -27,7 +27,7 @@ class Discovery:
         self._externals: dict[str, str] = {}  # by node id
 
     def learn(self, status: service_pb2.StatusResponse, address: str = "") -> None:
-        """Take in a status. `address` is where the node responded, if the status is a local one."""
+        """Update the endpoints from a status. For a local status, `address` is where the node responded."""
         endpoints, is_trusted = self._endpoints, is_current(status)
         nodes = list(status.addresses) or [  # of a release before 0.3.0
             service_pb2.NodeAddresses(node_id=each.node_id, client=each.client_address)

@@ -15,7 +15,7 @@ Route: TypeAlias = Literal["leader", "any"]
 
 MAX_ENDPOINTS = 64  # bounds the table, which grows by responses; the largest clusters have 7 members
 
-# A node that is asleep costs each read that begins with it some 0.3 s: it is tried again ever less often.
+# An unresponsive node delays each read that tries it first by about 0.3 s, so retry it with backoff.
 _QUIET = Backoff(first_s=2.0, most_s=30.0)
 
 # A follower may name a leader that has just fallen silent for about an election timeout (0.8 s by default).
@@ -23,7 +23,7 @@ STALE_HINT_S = 3.0
 
 
 def parse_servers(servers: str | Iterable[str]) -> list[str]:
-    """Return "host:port" for each of "h1:p,h2" or a list of such; raises UnknownOption on nonsense."""
+    """Parse "h1:p,h2", or a list of addresses, into "host:port" strings. Raises UnknownOption."""
     if isinstance(servers, Mapping):
         raise WrongType(
             "servers: expected 'host:port' or a list of addresses, got a mapping; pass it as config=..."
@@ -49,7 +49,7 @@ def _with_port(address: str) -> str:
 
 @dataclass(slots=True)
 class Endpoint:
-    """An address, and the client's experience with it."""
+    """A node's address, with its recent successes and failures."""
 
     address: str
     node_id: str = ""
@@ -57,14 +57,17 @@ class Endpoint:
     not_before_s: float = 0.0  # others come first until then
     failed_s: float = float("-inf")  # when it last failed
     reached: bool = False  # ever
-    silent: bool = False  # when it last failed it was waited for in vain: asking again may cost as much time
+    silent: bool = False  # its last failure was a timeout, so a retry may be as slow
     silences: int = 0  # in a row: another node has answered while this one was silent
     quiet_until_s: float = 0.0  # reads ask others first until then
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The node that a request goes to. `no_forward`: it names the leader instead of forwarding."""
+    """The node that a request goes to.
+
+    With `no_forward`, it redirects to the leader instead of forwarding.
+    """
 
     address: str
     no_forward: bool = False
@@ -73,13 +76,13 @@ class Target:
 
 @dataclass(slots=True)
 class Endpoints:
-    """The table, in order of preference: the user's addresses first, then the cluster's.
+    """The known nodes, in order of preference: bootstrap addresses first, then discovered ones.
 
-    - There is always at least one endpoint; the user's addresses are never dropped.
-    - An endpoint that failed comes last until its pause is over.
-    - A leader that fell silent is not asked again while other nodes may not have noticed yet.
-    - A leader that cannot be reached from here (it advertises an address of another network) is not
-      insisted on: any reachable node forwards. If none is reachable, it is asked again in its turn.
+    - There is always at least one endpoint. Bootstrap addresses are never dropped.
+    - An endpoint that failed comes last until its backoff ends.
+    - An unresponsive leader is not retried while other nodes may not have noticed its failure yet.
+    - If the leader advertises an unreachable address, any reachable node forwards to it. If no node is
+      reachable, the leader is retried in its turn.
     """
 
     addresses: list[str]
@@ -88,7 +91,7 @@ class Endpoints:
     leader: str | None = None
     _table: dict[str, Endpoint] = field(default_factory=dict)
     _external: dict[str, str] = field(default_factory=dict)  # advertised address -> the one that works here
-    _turn: int = 0  # grows with each node that could not take a write: the next one asked is another
+    _turn: int = 0  # advances when a node cannot take a write, so that another is tried next
 
     def __post_init__(self) -> None:
         self._table = {address: Endpoint(address) for address in self.addresses}
@@ -98,7 +101,7 @@ class Endpoints:
         return iter(self._table.values())
 
     def learn(self, address: str, node_id: str = "") -> None:
-        """Remember an address that the cluster told."""
+        """Add an address that the cluster reported."""
         if not address:
             return
         address = self.resolve(address)
@@ -125,7 +128,7 @@ class Endpoints:
             self.leads(external)
 
     def retain(self, node_ids: Collection[str], externals: Collection[str]) -> None:
-        """Forget the discovered addresses of other nodes than these, and other external addresses."""
+        """Drop discovered addresses whose node is not in `node_ids`, and external ones not in `externals`."""
         self._external = {key: each for key, each in self._external.items() if each in externals}
         self._table = {
             address: each
@@ -134,20 +137,20 @@ class Endpoints:
         }
 
     def leads(self, address: str, node_id: str = "") -> None:
-        """Take note that a node named this one as the leader, or that it said so itself."""
+        """Record that the node at this address is reported to be the leader."""
         address = self.resolve(address)
         if node_id or address not in self._table:
             self.learn(address, node_id)
         self.leader = address if address in self._table else None
 
     def leads_not(self, address: str) -> None:
-        """Take note that this one does not lead and knows no leader."""
+        """Record that this node is not the leader and knows none."""
         if self.leader == address:
             self.leader = None
         self._turn += 1
 
     def succeeded(self, address: str) -> None:
-        """Take note that this one answered."""
+        """Record that this node responded."""
         endpoint = self._table.get(address)
         if endpoint is not None:
             endpoint.failures = 0
@@ -157,7 +160,7 @@ class Endpoints:
             endpoint.reached = True
 
     def failed(self, address: str, now_s: float, *, silent: bool = False) -> None:
-        """Take note that this one did not answer, because nothing came (`silent`) or as was seen at once."""
+        """Record that this node failed: with a timeout if `silent`, otherwise immediately."""
         endpoint = self._table.get(address)
         if endpoint is None:
             return
@@ -170,7 +173,7 @@ class Endpoints:
         self._turn += 1
 
     def was_silent(self, address: str, now_s: float) -> None:
-        """Take note that another one was asked meanwhile. The leader stays the same."""
+        """Record that this node was slow, and a hedged request went elsewhere. The leader is unchanged."""
         endpoint = self._table.get(address)
         if endpoint is not None:
             endpoint.silences += 1
@@ -185,9 +188,10 @@ class Endpoints:
             return Target(self._in_order(now_s, self._turn).address, no_forward=True)
         if leader.failures == 0:
             return Target(leader.address, no_forward=True)
-        if not leader.reached:  # named by others, but not to be reached from here
+        if not leader.reached:  # reported by others, but unreachable from here
             other = self._in_order(now_s, self._turn, avoid=leader)
-            if other.failures and now_s >= leader.not_before_s:  # nor are they, now: it may be by this time
+            # The others fail too, so try the leader again.
+            if other.failures and now_s >= leader.not_before_s:
                 return Target(leader.address, no_forward=True)
             return Target(other.address)
         if not leader.silent and now_s >= leader.not_before_s:  # it may be back, and elected
@@ -207,7 +211,7 @@ class Endpoints:
         return [endpoint.address for endpoint in turned]
 
     def answers(self, address: str) -> bool:
-        """Return whether this one answered when it was last asked."""
+        """Return whether this node responded to its last request."""
         endpoint = self._table.get(address)
         return endpoint is not None and endpoint.reached and not endpoint.failures
 
@@ -222,5 +226,5 @@ class Endpoints:
         if not table:
             return next(iter(self._table.values()))
         turned = table[start % len(table) :] + table[: start % len(table)]
-        # Stable: among those that may be asked now the order decides, else the one whose pause ends first.
+        # min() is stable: it picks the first available endpoint, or else the one whose backoff ends first.
         return min(turned, key=lambda endpoint: max(endpoint.not_before_s, now_s))

@@ -1,7 +1,7 @@
 """Link: carries requests to nodes. The rest of the client does not know the transport.
 
-`client/grpc` has the link over the network; an embedded log has one straight to its node's services. A link
-raises QuorumlogError and nothing else: `refusal()` turns a node's refusal into the error, whatever the wire.
+`client/grpc` and `client/wire` implement it over the network, and an embedded log calls its node directly.
+A link raises only QuorumlogError: `refusal()` converts a node's error, whatever the transport.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from quorumlog.client.connection.endpoints import Target
 
 
 class Leader(NamedTuple):
-    """The node that leads, as another node knows it."""
+    """The leader's id and address, as reported by a node."""
 
     node_id: str
     address: str
@@ -32,10 +32,10 @@ class Response(NamedTuple):
 
 
 class ResponseStream(Protocol):
-    """Responses to one request, as a node has them."""
+    """A stream of responses to one request."""
 
     async def accepted(self) -> bool:
-        """Wait for the node's decision. False: it has refused the stream, and read() raises why."""
+        """Wait until the node accepts or rejects the stream. After False, read() raises the reason."""
 
     async def read(self) -> Any | None:
         """Return the next response, None after the last one. Raises QuorumlogError."""
@@ -44,26 +44,29 @@ class ResponseStream(Protocol):
         """End the stream, and make a waiting read() raise. It is idempotent."""
 
     def offer_to(self, take: Callable[[Any], bool]) -> None:
-        """While read() waits, offer each response to `take` first; True: it took it. A link need not."""
+        """While read() waits, offer each response to `take`, which returns True to consume it. Optional."""
         return
 
 
 class ProduceStream(ResponseStream, Protocol):
-    """Produce requests one way, their responses in the same order the other way.
+    """A bidirectional stream of produce requests and their responses, in the same order.
 
-    What has a body here suits a stream whose messages go through tasks of their own.
+    The default implementations suit a transport that passes messages through its own tasks.
     """
 
     async def write(self, request: bytes) -> bool:
-        """Send an encoded ProduceRequest. False: the stream has ended, and read() raises why."""
+        """Send an encoded ProduceRequest.
+
+        If this returns False, the stream has ended and read() raises why.
+        """
 
     @property
     def is_free(self) -> bool:
-        """Can put() send a request now?"""
+        """Whether put() can send a request now."""
         return False
 
     def put(self, request: bytes) -> None:
-        """Send an encoded ProduceRequest without a wait. Only if `is_free`."""
+        """Send an encoded ProduceRequest without waiting. Requires `is_free`."""
         assert self.is_free, "there is no room for a request"
 
     async def feed(self, take: Callable[[Any], None]) -> None:
@@ -73,13 +76,13 @@ class ProduceStream(ResponseStream, Protocol):
 
 
 class Link(Protocol):
-    """The way to the nodes of one cluster. Used from one event loop only.
+    """The transport to the nodes of one cluster. Use it from one event loop only.
 
-    The type of a request says which method it is for, so no method is named.
+    A request's type determines its RPC method.
     """
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
-        """Have nodes refuse all further requests unless their cluster is this one; None, b"": any."""
+        """Make nodes of any other cluster reject further requests. None and b"" accept any cluster."""
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         """Send a request and return its response. Raises QuorumlogError."""
@@ -88,19 +91,19 @@ class Link(Protocol):
         """Open a stream of responses, such as ConsumeRequest and SumSegmentsRequest have."""
 
     def open_produce(self, target: Target) -> ProduceStream:
-        """Open a stream to write on."""
+        """Open a produce stream."""
 
     def open_join(self, target: Target) -> ProduceStream:
         """Open a stream for a member of a consumer group: MemberMessages out, GroupMessages in."""
 
     async def close(self) -> None:
-        """End everything that is under way: calls raise ClientClosed."""
+        """Close the link. Calls in flight raise ClientClosed."""
 
 
 def refusal(reason: str, message: str, details: Mapping[str, str], address: str = "") -> QuorumlogError:
-    """Return the error for a node's refusal. `reason` is a word of proto/reason.py.
+    """Convert a node's rejection to an error. `reason` is a code from proto/reason.py.
 
-    `address`: the node that refuses a whole request; empty for one batch of several.
+    `address` is the node that rejected a whole request; it is empty if only one batch was rejected.
     """
     kind = errors.BY_REASON.get(reason, QuorumlogError)
     said = message or reason
@@ -112,11 +115,11 @@ def refusal(reason: str, message: str, details: Mapping[str, str], address: str 
 
 
 def lost(address: str, cause: str) -> errors.Unavailable:
-    """Return the error of a call or stream that ended without a word from its node."""
+    """Return the error for a call or stream that ended without a response from its node."""
     return errors.Unavailable(cause, attempts=[Attempt(address, cause)])
 
 
 def being_cancelled() -> bool:
-    """Say whether a CancelledError is meant for the current task, not for the call that it awaits."""
+    """Return whether a CancelledError is meant for the current task, not for the call that it awaits."""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0

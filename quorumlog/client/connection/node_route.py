@@ -1,4 +1,4 @@
-"""NodeRoute: how to reach one certain node, whose advertised address may be of another network."""
+"""NodeRoute: how to reach a specific node whose advertised address may be on another network."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from quorumlog.proto import service_pb2
 
 @dataclass(frozen=True, slots=True)
 class NodeRoute:
-    """The address to ask. `node_id` goes into the request; empty: the node at that address is meant."""
+    """The address to send a request to.
+
+    `node_id` names the target if it may not be the node at that address.
+    """
 
     address: str
     node_id: str = ""
@@ -23,8 +26,10 @@ class NodeRoute:
 async def find_route(
     look_at: LookAt, endpoints: Endpoints, node_id: str, advertised: str, timeout_s: float
 ) -> NodeRoute:
-    """Return the first of these that answers: the advertised address, an address that was given and is this
-    node's, or one of a node that forwards. If none does, the advertised one.
+    """Return the first route to a node that responds.
+
+    It tries the advertised address, a bootstrap address of that node, and then a node that can forward. If
+    none responds, it returns the advertised address.
     """
 
     async def status_at(address: str) -> service_pb2.StatusResponse:
@@ -41,7 +46,7 @@ async def find_route(
     given = list(zip(endpoints.addresses, statuses, strict=True))
     for address, status in given:
         if [node.node_id for node in status.nodes] == [node_id]:
-            return NodeRoute(address, node_id)  # named all the same: a load balancer may choose another
+            return NodeRoute(address, node_id)  # name the node anyway: a load balancer may pick another
     for address, status in given:
         if status.forwards_to_members:
             return NodeRoute(address, node_id, is_forwarded=True)

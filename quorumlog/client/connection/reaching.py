@@ -1,4 +1,4 @@
-"""Reaching a cluster: asks every endpoint at the same time, again and again, and says why each one fails."""
+"""The initial connection: probes all endpoints in parallel, with retries, and reports why each one fails."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.retries import Backoff
 from quorumlog.proto import service_pb2
 
-# Endpoints are asked again at most so often: one of them may just be starting.
+# The backoff between probes of an endpoint, which may still be starting.
 _BACKOFF = Backoff(first_s=0.05, most_s=0.5)
 
-# Loopback answers in less, whatever little time there is.
+# The minimum timeout of a probe, even near the deadline. Loopback responds faster than this.
 MIN_LOOK_S = 0.05
 
-# Causes that do not pass in a moment. After any other a node is asked again until the time is over.
+# Permanent failures. After any other, a node is retried until the deadline.
 _FINAL_CAUSES = (known_causes.TLS_FAILED, known_causes.NOT_GRPC)
 
 # Requests the status of the node at an address, with a timeout in seconds. Raises QuorumlogError.
@@ -29,10 +29,10 @@ LookAt: TypeAlias = Callable[[str, float], Awaitable[service_pb2.StatusResponse]
 async def reach(
     look_at: LookAt, random: Callable[[], float], addresses: list[str], timeout_s: float, require_leader: bool
 ) -> None:
-    """Return as soon as one node answers (and, if that is required, knows the leader).
+    """Return as soon as one node responds and, with `require_leader`, knows the leader.
 
-    Raises ConnectionFailed, NoLeader if nodes answer and none leads, or the error that all share
-    (Unsupported, Unauthenticated): with each endpoint and its cause, within `timeout_s`.
+    After `timeout_s`, raises ConnectionFailed, NoLeader if nodes respond but know no leader, or an error that
+    all nodes share (Unsupported, Unauthenticated). The error lists each endpoint and its failure.
     """
     deadline_s = time.monotonic() + timeout_s
     causes: dict[str, QuorumlogError] = {}
@@ -60,7 +60,7 @@ async def _ask(
     causes: dict[str, QuorumlogError],
     require_leader: bool,
 ) -> bool:
-    """Return True when the node does, False when it will not or the time is over: `causes` says why."""
+    """Probe one node until it succeeds (True), or fails permanently or times out (False; see `causes`)."""
     failures = 0
     while failures == 0 or time.monotonic() < deadline_s:
         try:
@@ -69,7 +69,7 @@ async def _ask(
                 return True
             causes[address] = errors.NoLeader("", attempts=[Attempt(address, _no_leader(status))])
         except QuorumlogError as error:
-            # At the very end there is no time for an answer: an earlier error tells more.
+            # A timeout at the deadline says less than an earlier error.
             if address not in causes or not isinstance(error, errors.Timeout):
                 causes[address] = error
             if _is_final(error):

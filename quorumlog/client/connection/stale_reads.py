@@ -50,7 +50,10 @@ class StaleReads:
     def __init__(
         self, has_current_node: Callable[[float], Awaitable[bool]], request_timeout_s: float
     ) -> None:
-        """`has_current_node` polls all nodes with a timeout. The verdict takes a quarter of a request's."""
+        """`has_current_node` polls all nodes.
+
+        Deciding that none is current takes a quarter of the timeout.
+        """
         self._first_poll_s = min(_POLL_S, request_timeout_s / 12)
         self._poll_timeout_s = min(_POLL_TIMEOUT_S, request_timeout_s / 6)
         self._has_current_node = has_current_node

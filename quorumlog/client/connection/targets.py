@@ -20,22 +20,21 @@ SILENCE_S = 0.3
 
 
 class Targets:
-    """Each node once, in order of preference, for a request that may be under way at several nodes.
+    """Chooses the nodes for a hedged request, each once, in order of preference.
 
-    A leader may be slow, not gone: as long as the others name it, its answer is awaited and they are asked
+    A leader may only be slow: while the other nodes still name it, its response is awaited and they are asked
     again.
 
-    With `leader_by` the leader comes first, and the others are asked for
-    it (or to forward, with the route "any"). `spread` turns the order, so that readers do not all begin
-    with the same node.
+    With `leader_by`, the leader comes first, and the others are asked who leads (or to forward, with the
+    route "any"). `spread` rotates the order, to balance readers across the nodes.
     """
 
     def __init__(self, endpoints: Endpoints, *, leader_by: Route | None = None, spread: int = 0) -> None:
-        """`leader_by`: None for reads, which any node answers; else how the leader is found."""
+        """`leader_by` is the route to the leader, or None for a read that any node can serve."""
         self._endpoints = endpoints
         self._leader_by = leader_by
         self._spread = spread
-        self._asked: dict[str, float] = {}  # address -> from when on it may be asked again
+        self._asked: dict[str, float] = {}  # address -> the time at which it may be asked again
         self._waiting_since_s: dict[str, float] = {}
 
     async def first_answer(self, attempt: Callable[[Target], Coroutine[Any, Any, _Answer]]) -> _Answer:
@@ -76,23 +75,25 @@ class Targets:
             if self._may_ask(target.address, now_s):
                 return target
         left = (each for each in self._endpoints.for_reads(now_s, self._spread) if self._may_ask(each, now_s))
-        address = min(left, key=self._asked.__contains__, default=None)  # those that were not asked first
+        # Prefer nodes that were not asked yet.
+        address = min(left, key=self._asked.__contains__, default=None)
         return None if address is None else Target(address, no_forward=self._leader_by == "leader")
 
     def _may_ask(self, address: str, now_s: float) -> bool:
         return self._asked.get(address, -math.inf) <= now_s
 
     def _names_awaited(self, error: QuorumlogError) -> bool:
-        """Does a node say that the leader is one that is being asked?"""
+        """Return whether the error redirects to a leader that already has this request in flight."""
         return (
             isinstance(error, errors.NotLeader)
             and self._endpoints.resolve(error.leader_address) in self._waiting_since_s
         )
 
     def _is_final(self, error: QuorumlogError) -> bool:
-        """True if the race ends with this error: no other node would say anything else."""
+        """Return whether the error is final, because every other node would report the same."""
         if not error.retriable:
-            return not isinstance(error, errors.Unsupported) or error.answered  # no node at all: ask the next
+            # Not a quorumlog node: try the next.
+            return not isinstance(error, errors.Unsupported) or error.answered
         if self._names_awaited(error):
             return False
         names_leader = isinstance(error, errors.NotLeader | errors.NoLeader)
@@ -109,12 +110,11 @@ async def first_answer(
     is_final: Callable[[QuorumlogError], bool],
     silence_s: float = SILENCE_S,
 ) -> _Answer:
-    """Return the first answer of several attempts; the next one begins when the others are silent or fail.
+    """Run hedged attempts and return the first response.
 
-    `begin` returns the next attempt, or None when no node is left; it is asked again after each silence. A
-    final error ends the race at once.
-    Raises the last error, with the attempts of all, when every attempt has failed. Attempts that are
-    still running at the end are cancelled.
+    The next attempt starts when the others fail or are slow. `begin` returns it, or None if no node is left;
+    it is called again after each `silence_s`. A final error is raised immediately. If all attempts fail, the
+    last error is raised, listing them all. Attempts that are still running at the end are cancelled.
     """
     running: list[asyncio.Task[_Answer]] = []  # in the order in which they began
     tried: list[Attempt] = []
@@ -146,6 +146,6 @@ async def first_answer(
 
 
 def _refusal(task: asyncio.Task[_Answer]) -> QuorumlogError | None:
-    """Return the error of the cluster that ended an attempt, or None: it has an answer, or met a bug."""
+    """Return the QuorumlogError that ended an attempt, or None if it succeeded or hit a bug."""
     error = None if task.cancelled() else task.exception()
     return error if isinstance(error, QuorumlogError) else None

@@ -1,4 +1,4 @@
-"""The trusted authority, and a client's certificate, password or token. Files are read again when changed."""
+"""A client's TLS settings and credentials. Files are reloaded when they change."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Tls:
             raise errors.UnknownOption("token: expected a token printed by `quorumlog user token`")
 
     def stamp(self) -> Stamp:
-        """Return the stamp of the files. Raises UnknownOption if one is missing."""
+        """Return a value that changes when a file is replaced. Raises UnknownOption if one is missing."""
         return tuple((stat.st_ino, stat.st_size, stat.st_mtime_ns) for stat in map(self._stat, self._files))
 
     def contents(self) -> tuple[bytes, bytes | None, bytes | None]:
@@ -65,16 +65,16 @@ class Tls:
 
         Deprecated: pass `contents()` to `grpc.ssl_channel_credentials()`.
         """
-        # By name: this layer is below the one that depends on gRPC, and only this alias points up.
+        # Imported by name: this layer is below the gRPC one, and only this deprecated method points up.
         return import_module("quorumlog.client.grpc.credentials").credentials(self)
 
     def check(self, now_s: float) -> None:
-        """Raise UnknownOption for files that no node can accept: a node would only break the connection.
+        """Raise UnknownOption for files that no node would accept. A node would just drop the connection.
 
-        They are checked here, before anything is dialled: the key belongs to the certificate and is not
-        encrypted, and the certificate is valid now (seconds since 1970).
+        The key must match the certificate and be unencrypted, and the certificate must be valid at `now_s`
+        (seconds since 1970).
         """
-        import ssl  # here: plain text does without
+        import ssl  # lazy: plaintext connections do not need it
 
         for file in self._files:
             self._read(file)
@@ -111,7 +111,7 @@ class Tls:
         import ssl
 
         decode = getattr(getattr(ssl, "_ssl", None), "_test_decode_cert", None)
-        if decode is None:  # it is private to CPython: without it the handshake finds out
+        if decode is None:  # private to CPython; without it, the handshake detects the problem
             return
         decoded = decode(os.fspath(self.cert))
         not_before, not_after = decoded["notBefore"], decoded["notAfter"]
@@ -147,7 +147,7 @@ class Tls:
 
 
 def authorization_of(tls: Tls | None) -> str:
-    """Return what a user presents to a node; empty: the client is not a user."""
+    """Return the `authorization` value for a password or token, or "" if there is neither."""
     if tls is None or tls.cert:
         return ""
     return bearer(tls.token) if tls.token else basic(tls.user, tls.password)

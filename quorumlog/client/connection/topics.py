@@ -19,9 +19,10 @@ from quorumlog.proto.token import NO_TOKEN, Token
 # Describes a topic as of a token or later.
 Describe: TypeAlias = Callable[[str, Token, Deadline], Awaitable[service_pb2.TopicResponse]]
 
-# A suggestion is worth no more waiting than this.
+# The longest wait for a suggestion.
 WAIT_S = 0.5
-# Comparing a name in full costs the event loop some 0.1 ms: only those with the most letters in common are.
+# A full comparison costs the event loop about 0.1 ms per name, so only the names with the most letters in
+# common get one.
 COMPARED = 50
 LENGTHS_APART = 4
 
@@ -41,8 +42,8 @@ class Topics:
         self._request_description = describe
         self._default_deadline = default_deadline
         self._partitions: dict[str, int] = {}
-        self._described_at: dict[str, Token] = {}  # topic -> token of a state that has its description
-        self._ids: dict[str, int] = {}  # as of the same
+        self._described_at: dict[str, Token] = {}  # topic -> token of the state that described it
+        self._ids: dict[str, int] = {}  # topic -> id, as of that token
         self.record_limits: dict[str, int] = {}  # topic -> bytes, of those that have such a limit
         self._checked_s: dict[str, float] = {}  # when the last lookup or refresh ended
         self._refreshes: dict[str, tuple[asyncio.Task[None], Deadline]] = {}  # with the end of senders' wait
@@ -171,26 +172,26 @@ class Topics:
             )
 
     def described_at(self, topic: str) -> Token:
-        """Return the token of a state that has the topic; empty: none is known."""
+        """Return the token of a state that has the topic, or an empty token if none is known."""
         return self._described_at.get(topic, NO_TOKEN)
 
     def topic_id(self, topic: str) -> int:
-        """Return which topic had this name when it was last described; 0: unknown."""
+        """Return the topic's id as of its last description, or 0 if it is unknown."""
         return self._ids.get(topic, 0)
 
     def counted(self, topic: str, count: int, token: Token) -> None:
-        """Take note of how many partitions a response names: if there are new ones, describe it again."""
+        """Record the partition count from a response. If it has grown, describe the topic again."""
         if count > self._partitions.get(topic, count):
             del self._partitions[topic]
             self._described_at[topic] = self.described_at(topic).merged(token)
 
     def replaced(self, topic: str, created_at: Token) -> None:
-        """Take note that another topic has this name since `created_at`."""
+        """Record that the topic was recreated at `created_at`."""
         self._described_at[topic] = self.described_at(topic).merged(created_at)
         self._partitions.pop(topic, None)
 
     def forget(self, topic: str) -> None:
-        """Describe the topic again when it is needed next."""
+        """Invalidate the cached description of a topic."""
         self._partitions.pop(topic, None)
         self._described_at.pop(topic, None)
         self._ids.pop(topic, None)
@@ -224,7 +225,7 @@ async def suggest(
 
 
 def most_similar(name: str, names: Iterable[str]) -> str | None:
-    """Return the name that looks most like this one; None: none does."""
+    """Return the most similar of `names`, or None if none is similar."""
     wanted = name.casefold()
     folded = {each.casefold(): each for each in names if abs(len(each) - len(name)) <= LENGTHS_APART}
     letters = set(wanted)

@@ -1,1 +1,1 @@
-"""Consuming: cursors without I/O, and the shell around them."""
+"""The consumer: a core and cursors without I/O, and the asyncio code that drives them."""

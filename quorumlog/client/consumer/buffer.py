@@ -13,7 +13,7 @@ from quorumlog.proto.invariants import checked
 
 AnyCursor: TypeAlias = "Cursor | ReverseCursor"
 
-# What protobuf holds beside the bodies. It dominates when records are small and sent one by one.
+# Protobuf's memory overhead per response. It dominates when small records are sent one by one.
 _RESPONSE_BYTES: Final = 1024
 _BATCH_BYTES: Final = 256
 
@@ -21,7 +21,7 @@ _BATCH_BYTES: Final = 256
 def size_of(response: service_pb2.FetchResponse) -> int:
     """Return the memory that a response takes, in bytes."""
     size = _RESPONSE_BYTES
-    for batch in response.batches[:]:  # a list: iterating over protobuf's container ends with an exception
+    for batch in response.batches[:]:  # copy to a list: iterating over protobuf's container is slow
         size += _BATCH_BYTES + batch.header.body_size
     return size
 
@@ -56,7 +56,7 @@ class Buffer:
 
     @property
     def has_room(self) -> bool:
-        """True when readers may fetch more."""
+        """Whether readers may fetch more."""
         return self.size < self.limit
 
     def put(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:

@@ -1,4 +1,4 @@
-"""AsyncConsumer: the thin shell around ConsumerCore. It runs a reader per partition; the core decides."""
+"""AsyncConsumer: the public consumer. It runs one reader per partition; ConsumerCore has the logic."""
 
 from __future__ import annotations
 
@@ -41,20 +41,20 @@ _Taken = TypeVar("_Taken")
 
 PARTITIONS_NAMED = 5  # in the repr() of a consumer
 
-# The wait for the first records if the caller names no time: longer than a fetch, shorter than patience.
+# The default timeout for the first records: longer than a fetch, but short enough to stay responsive.
 WAIT_MS = 500
-# Iterating takes so many records from the core at once, of batches with so many bytes.
+# Iteration takes at most this many records, and bytes of batches, from the core at once.
 _AT_ONCE = 100
 _AT_ONCE_BYTES = 64 * 1024
 
 
 def count_of(max_records: object) -> int:
-    """Return how many records to return at most. Raises TypeError, InvalidRequest."""
+    """Validate `max_records` and return it as a limit. Raises TypeError, InvalidRequest."""
     return whole_number("max_records", max_records, 1, INT64_MAX)
 
 
 def _checked(topics: Iterable[TopicChoice], options: ConsumerOptions) -> tuple[TopicChoice, ...]:
-    """Return the topics of a consumer. Raises WrongType, UnknownOption."""
+    """Validate and return a consumer's topics. Raises WrongType, UnknownOption."""
     chosen = tuple(topics)
     if options.group is not None:
         options.group_settings  # noqa: B018 - raises if it makes no sense
@@ -76,7 +76,7 @@ def _membership(
     reading: Reading[Any, Any],
     callouts: Callouts,
 ) -> Membership[MemberPartitions]:
-    """Return a consumer's part in its group. Raises UnknownOption."""
+    """Create a consumer's group membership. Raises UnknownOption."""
     in_group, wake = options.in_group(topics), reading.changed.set
     on_gap = in_group.told_of_gap if options.on_gap is None else callouts.deferred(in_group.told_of_gap)
     group_reading = GroupReading(core, reading.follow, on_gap)
@@ -123,7 +123,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         self._closed = False
         self._tracing = connection.tracing
         self._before_end: Callable[[], Awaitable[None]] | None = None  # process() commits finished work
-        self._many_bytes = sys.maxsize  # getmany() unpacks no further batch after so many
+        self._many_bytes = sys.maxsize  # getmany() decodes no further batch after this many bytes
 
     def __repr__(self) -> str:
         core = self._core
@@ -353,7 +353,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         """Return the paused partitions."""
         return [partition for partition in await self._chosen(()) if partition in self._core.paused]
 
-    # Of a consumer group.
+    # Consumer groups.
 
     async def commit(self, offsets: Offsets | None = None) -> None:
         """Commit all records returned so far, or `offsets`, which maps partitions to the next offset to read.
@@ -382,7 +382,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
             )
         return self._membership.holdings
 
-    # Offsets of the log, with this consumer's consistency and from where it reads.
+    # Offset lookups, with this consumer's consistency and replica.
 
     async def beginning_offsets(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int]:
         """Return the first readable offset of each partition."""
@@ -406,13 +406,13 @@ class AsyncConsumer(Surface, Generic[K, V]):
 
     @property
     def _may_read_ahead(self) -> bool:
-        """Whether getmany() may hand over more than it returns: a group and a span would count those, too."""
+        """Whether getmany() may hand over more than it returns. A group or a span would count the excess."""
         return self._options.group is None and self._tracing is None
 
     async def _hand_over(self, max_records: int | None, timeout_ms: int | None = None) -> bool:
-        """Have records in the handover, for a user on another thread; with None, a batch of columns.
+        """Fill the handover with records for another thread, or with a batch if `max_records` is None.
 
-        False: the end, or time is up.
+        Returns False at the end or after the timeout.
         """
         hand_over = self._core.hand_over_batch
         if max_records is not None:
@@ -421,10 +421,13 @@ class AsyncConsumer(Surface, Generic[K, V]):
         return await self._taken(hand_over, deadline)
 
     async def _taken(self, take: Callable[[], _Taken], deadline: Deadline | None = None) -> _Taken:
-        """Return the result of `take`, as soon as there is one; nothing at the end, or when time is up."""
+        """Wait until `take` has a result and return it.
+
+        The result is empty at the end or after the deadline.
+        """
         if not self._started:
             await self.start()
-        self._core.handover.given = None  # the user comes back: what was given is done
+        self._core.handover.given = None  # the user asks for more, so the last delivery is processed
         if self._membership is not None:
             await self._membership.turn()
         began_ns = 0 if self._tracing is None else time.time_ns()
@@ -460,7 +463,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
             self._tracing.received(given, began_ns, self._options.group)
 
     async def _wait_for_more(self, deadline: Deadline | None) -> bool:
-        """Return True when something has changed, False at the end or when the time is up."""
+        """Wait for a change and return True, or return False at the end or after the deadline."""
         if not self._core.cursors and self._membership is None:
             raise errors.UnknownOption("consumer: nothing to read; pass a topic, or assign() partitions")
         failure = self._core.take_failure()
@@ -488,7 +491,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         return True
 
     async def _settled(self) -> None:
-        """Return when the partitions and their first offsets are known."""
+        """Wait until the partitions and their start offsets are known."""
         if not self._started:
             await self.start()
         self._check_open()
@@ -514,7 +517,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         return self._core.cursors[chosen]
 
     async def _chosen(self, partitions: Iterable[tuple[str, int]]) -> list[TopicPartition]:
-        """Return the given partitions, or all that are read."""
+        """Return the given partitions, or by default all assigned ones."""
         given = [parse_partition(each) for each in partitions]
         await self._settled()
         for partition in given:

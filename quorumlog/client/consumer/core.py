@@ -62,7 +62,7 @@ class Failures:
         self._errors.append((partition, error))
 
     def take(self) -> tuple[list[TopicPartition], QuorumlogError]:
-        """Remove the oldest error; return it with all partitions whose readers it stands for."""
+        """Remove the oldest error, and return it with all the partitions that it applies to."""
         partition, error = self._errors.popleft()
         if not isinstance(error, UnknownTopic):
             return [partition], error
@@ -78,19 +78,19 @@ class Failures:
 
 
 class StartReader(NamedTuple):
-    """Read on at a cursor, until ended() or StopReader."""
+    """An effect: fetch from a cursor, until ended() or StopReader."""
 
     cursor: AnyCursor
 
 
 class StopReader(NamedTuple):
-    """Let nothing more arrive for a partition."""
+    """An effect: stop fetching a partition."""
 
     partition: TopicPartition
 
 
 class FindTopic(NamedTuple):
-    """A new topic has the name of one that was read: look up where to begin, then call replace()."""
+    """An effect: a topic was recreated, so look up its start offsets and call replace()."""
 
     topic: str
 
@@ -99,7 +99,7 @@ Effect: TypeAlias = StartReader | StopReader | FindTopic
 
 
 class OpenBatch(Generic[K, V]):
-    """The batch whose records are next. They are made when they are taken."""
+    """The batch that is being delivered. Its Record objects are created on demand."""
 
     def __init__(self, batch: RecordBatch, deserializers: Deserializers[K, V] | None) -> None:
         self.partition = TopicPartition(batch.topic, batch.partition)
@@ -116,7 +116,10 @@ class OpenBatch(Generic[K, V]):
         return batch.base_offset + batch.columns.offset_deltas[batch.last - self.left]
 
     def take_into(self, taken: list[Record[K, V]], count: int) -> None:
-        """Add at most `count` records. Raises DeserializationFailed; the next call goes on behind it."""
+        """Append up to `count` records to `taken`.
+
+        After DeserializationFailed, the next call skips that record.
+        """
         if self._records is None:
             records = self.rest().records()
             if self._deserializers is None:
@@ -146,16 +149,16 @@ class OpenBatch(Generic[K, V]):
         return replace(self._batch, first=self._batch.first + taken) if taken else self._batch
 
     def holds(self, record: Record[K, V]) -> bool:
-        """Say whether a record is one of this batch."""
+        """Return whether a record belongs to this batch."""
         return (record.topic, record.partition) == self.partition and record.offset in self._batch.offsets
 
 
 class _Obstacle(NamedTuple):
-    """Something that the user cannot get, at its place among the records."""
+    """An error to deliver in place of a record or batch that cannot be read."""
 
     error: UnreadableBatch | DeserializationFailed
     partition: TopicPartition
-    offset: int  # the position until the user reads on
+    offset: int  # the consumer's position until the user reads again
 
 
 @checked
@@ -198,18 +201,18 @@ class ConsumerCore(Generic[K, V]):
             assert self._open.partition in active
 
     def defer_deserialization(self) -> None:
-        """Leave deserialization to the shell: take() returns nothing while `staging` has pending records."""
+        """Leave deserialization to the caller: take() returns nothing while `staging` has pending records."""
         self._is_deferred, self._deserializers = True, None
 
     def effects(self) -> list[Effect]:
-        """Return what the shell has to do now, in order."""
+        """Return the pending effects, which the caller must execute in order."""
         effects, self._effects = self._effects, []
         return effects
 
     # Assignment.
 
     def assign(self, partitions: Iterable[TopicPartition], new: Mapping[TopicPartition, AnyCursor]) -> None:
-        """Read these partitions and no others. `new`: cursors for those that were not assigned."""
+        """Replace the assignment. `new` has the cursors for the newly assigned partitions."""
         chosen = dict.fromkeys(partitions)
         self.revoke([partition for partition in self.cursors if partition not in chosen])
         self.cursors = {partition: self.cursors.get(partition) or new[partition] for partition in chosen}
@@ -217,23 +220,23 @@ class ConsumerCore(Generic[K, V]):
             self._start(partition)
 
     def add(self, cursor: AnyCursor, *, is_paused: bool = False) -> None:
-        """Have another partition, and read nothing of it before start()."""
+        """Assign another partition, but do not fetch it until start()."""
         self.cursors[cursor.topic_partition] = cursor
         if is_paused:
             self.paused.add(cursor.topic_partition)
 
     def start(self, partition: TopicPartition) -> None:
-        """Read a partition that add() has brought, if it is not paused."""
+        """Start fetching a partition that add() has assigned, unless it is paused."""
         self._start(partition)
 
     def check_assigned(self, partition: TopicPartition) -> None:
-        """Raise UnknownPartition if a partition is not read."""
+        """Raise UnknownPartition unless the partition is assigned."""
         if partition not in self.cursors:
             name = f"{partition.topic}/{partition.partition}"
             raise UnknownPartition(f"{name} is not assigned to this consumer")
 
     def revoke(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Give partitions back; return the position of each: the next reader begins there."""
+        """Unassign partitions and return their positions, where the next consumer begins."""
         positions = {partition: self.position(partition) for partition in partitions}
         self._buffer.drop(*(self.cursors[partition] for partition in positions))
         for partition in positions:
@@ -243,24 +246,24 @@ class ConsumerCore(Generic[K, V]):
         return positions
 
     def seek(self, cursor: AnyCursor) -> None:
-        """Go on at another place of a partition that is assigned."""
+        """Move an assigned partition to a new cursor."""
         self._clear(cursor.topic_partition)
         self.cursors[cursor.topic_partition] = cursor
         self._start(cursor.topic_partition)
 
     def pause(self, partition: TopicPartition) -> None:
-        """Give and hold nothing of a partition until resume()."""
+        """Stop delivering and buffering a partition's records until resume()."""
         self._rewind(partition)
         self.paused.add(partition)
 
     def resume(self, partition: TopicPartition) -> None:
-        """Read a partition again if it was paused, at its position."""
+        """Resume a paused partition at its position."""
         if partition in self.paused:
             self.paused.discard(partition)
             self._start(partition)
 
     def replace(self, topic: str, new: Mapping[TopicPartition, AnyCursor]) -> None:
-        """Read the new topic of that name, in the place of the one that was deleted."""
+        """Switch from a deleted topic to the new one with the same name."""
         paused = self.paused & new.keys()
         self.revoke([partition for partition in self.cursors if partition.topic == topic])
         self.cursors |= new
@@ -269,7 +272,10 @@ class ConsumerCore(Generic[K, V]):
             self._start(partition)
 
     def not_replaced(self, topic: str, error: QuorumlogError) -> None:
-        """Keep the error for the user: a topic could not be replaced. Its readers find out its state."""
+        """Store the error from a failed switch to a recreated topic.
+
+        Its readers will rediscover its state.
+        """
         partitions = [partition for partition in self.cursors if partition.topic == topic]
         for partition in partitions:
             self._start(partition)
@@ -280,16 +286,16 @@ class ConsumerCore(Generic[K, V]):
 
     @property
     def has_room(self) -> bool:
-        """True when readers may fetch more."""
+        """Whether readers may fetch more."""
         return self._buffer.has_room
 
     def arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
-        """Take in a response. Raises DataDamaged, MissingExtra, and then nothing has changed."""
+        """Buffer a response. Raises DataDamaged or MissingExtra with nothing changed."""
         if self.cursors.get(cursor.topic_partition) is cursor and cursor.arrived(response):
             self._buffer.put(cursor, response)
 
     def ended(self, cursor: AnyCursor, error: QuorumlogError | None) -> None:
-        """Take note that a reader has ended: everything is fetched, or `error` comes to the user."""
+        """Record that a reader has fetched everything, or has failed with an `error` for the user."""
         partition = cursor.topic_partition
         if self.cursors.get(partition) is cursor and partition in self._reading:
             self._reading.discard(partition)
@@ -297,7 +303,7 @@ class ConsumerCore(Generic[K, V]):
                 self._failures.add(partition, error)
 
     def take_failure(self) -> QuorumlogError | None:
-        """Return why a reader has ended, if one has. It reads on: the user comes back for more."""
+        """Return the oldest reader failure, if any, and restart those readers for the user's next read."""
         if not self._failures:
             return None
         partitions, error = self._failures.take()
@@ -316,7 +322,7 @@ class ConsumerCore(Generic[K, V]):
         return self.taken(partition) if handed_over is None else handed_over
 
     def taken(self, partition: TopicPartition) -> int:
-        """Return the offset behind everything that has left the core, also what waits in the handover."""
+        """Return the offset after all records that have left the core, including those in the handover."""
         if self._is_deferred and (staged := self.staging.offsets.get(partition)) is not None:
             return staged
         if self._obstacle is not None and self._obstacle.partition == partition:
@@ -327,12 +333,12 @@ class ConsumerCore(Generic[K, V]):
 
     @property
     def exhausted(self) -> bool:
-        """True when nothing more will be unpacked; never if there is no end."""
+        """Whether everything up to the end has been decoded. Always False without an end."""
         return bool(self.cursors) and all(cursor.finished for cursor in self.cursors.values())
 
     @property
     def finished(self) -> bool:
-        """True when the user has everything up to the end."""
+        """Whether the user has received everything up to the end."""
         is_waiting = self._obstacle is not None and not self._is_told
         is_open = self._open is not None and self._open.left > 0
         return (
@@ -341,10 +347,10 @@ class ConsumerCore(Generic[K, V]):
         )
 
     def take(self, max_records: int, max_bytes: int = sys.maxsize) -> list[Record[K, V]]:
-        """Return the records that are here, from as many batches as it takes.
+        """Return up to `max_records` buffered records, from as many batches as needed.
 
-        Raises UnreadableBatch, DeserializationFailed, once the records before are taken. `max_bytes`: no
-        further batch is unpacked after so many bytes without compression, nor after 8 MiB.
+        No further batch is decoded after `max_bytes` uncompressed bytes, or after 8 MiB. Raises
+        UnreadableBatch or DeserializationFailed once the preceding records have been taken.
         """
         self._pass_obstacle()
         if not self._is_deferred:
@@ -392,13 +398,13 @@ class ConsumerCore(Generic[K, V]):
         return batch
 
     def hand_over(self, max_records: int, max_bytes: int = sys.maxsize) -> bool:
-        """Have records in the handover, as take() gives them; False: none are here."""
+        """Move records to the handover, as take() returns them. Return False if there are none."""
         if not self.handover.records:
             self.handover.put(self.take(max_records, max_bytes))
         return bool(self.handover.records)
 
     def hand_over_batch(self) -> bool:
-        """Have a batch in the handover; False: none is here."""
+        """Move a batch to the handover. Return False if there is none."""
         self.handover.batch = self.take_batch()
         return self.handover.batch is not None
 
@@ -411,9 +417,9 @@ class ConsumerCore(Generic[K, V]):
 
     @property
     def lags(self) -> dict[TopicPartition, int]:
-        """How far the user is behind in each partition that is read forwards.
+        """The consumer's lag in each partition that is read forwards.
 
-        Unlike position(), it reads each changing value once. It may miss records that are just being taken.
+        Unlike position(), this reads each changing value once. It may miss records that are just being taken.
         """
         waiting = self.handover.counts() + self.staging.counts()
         if (batch := self._open) is not None:
@@ -453,7 +459,7 @@ class ConsumerCore(Generic[K, V]):
             self._batches, self._unpacking = iter(()), None
 
     def _rewind(self, partition: TopicPartition) -> None:
-        """Forget the fetched records of a partition: reading goes on at the user's position."""
+        """Discard a partition's fetched records, so that reading resumes at the user's position."""
         cursor = self.cursors[partition].at(self.position(partition))
         self._clear(partition)
         self.cursors[partition] = cursor
@@ -466,7 +472,7 @@ class ConsumerCore(Generic[K, V]):
         self._effects.append(FindTopic(topic))
 
     def _open_next(self) -> bool:
-        """Open the next batch, or meet an obstacle; False: nothing is there."""
+        """Open the next batch, or store its error as an obstacle. Return False if nothing is buffered."""
         self._open = None  # its columns are freed before the next ones are made
         while True:
             if self._unpacking is None:
@@ -493,7 +499,7 @@ class ConsumerCore(Generic[K, V]):
             self._meet(_Obstacle(error, batch.partition, error.record.offset))
 
     def _put_back(self) -> None:
-        """Have records that were handed over come again, as a batch."""
+        """Take the records back from the handover, so that they are delivered as a batch."""
         first = next(iter(self.handover.records), None) or self.staging.first
         if first is None:
             return
@@ -515,7 +521,7 @@ class ConsumerCore(Generic[K, V]):
             raise self._obstacle.error from self._obstacle.error.cause
 
     def _pass_obstacle(self) -> None:
-        """Go past an error that the user has seen: the user reads on."""
+        """Skip past an error that the user has already seen."""
         self.staging.skip_failure()
         if self._is_told:
             self._obstacle, self._is_told = None, False

@@ -1,4 +1,4 @@
-"""A consumer's place in one partition, which it reads from older records to newer ones. No I/O."""
+"""A consumer's position in a partition that it reads forwards. No I/O."""
 
 from __future__ import annotations
 
@@ -17,22 +17,22 @@ from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.token import NO_TOKEN, Token
 
-# Called with the first offset that is gone, and the first that is there.
+# Called with the first deleted offset and the first available one.
 OnGap: TypeAlias = Callable[[TopicPartition, int, int], None]
 
 
 @checked
 @dataclass(slots=True, eq=False)
 class Cursor:
-    """How far a partition is unpacked, and how far it is fetched.
+    """Tracks how far a partition has been fetched and decoded.
 
     Invariants:
 
-    - `fetched` is never behind `position`; between them lie the responses that wait to be unpacked. A reader
-      that lost its stream goes on at `fetched`.
-    - `position` moves batch by batch and never back: no record is unpacked twice, and none at or after `end`.
-    - `token` never falls: the next replica must have applied as much as the one before, or the reader
-      would see the log go back.
+    - `fetched >= position`; the responses between them are waiting to be decoded. A reader that lost its
+      stream resumes at `fetched`.
+    - `position` advances batch by batch: no record is decoded twice, and none at or after `end`.
+    - `token` never decreases: the next replica must have applied as much as the previous one, or the log
+      would appear to shrink.
     """
 
     topic: str
@@ -43,10 +43,10 @@ class Cursor:
     token: Token = NO_TOKEN
     topic_id: int = 0  # the topic that the offsets belong to, not a later one with its name; 0: unknown
     high_watermark: int = 0
-    may_begin_later: bool = False  # nothing has arrived yet, and no certain offset was asked for
+    may_begin_later: bool = False  # nothing has arrived yet, and no exact offset was requested
     fence: int = 0  # see Record
-    on_gap: OnGap | None = None  # told of records that retention took; without it they are an error
-    strict: bool = False  # no deletion may be missed
+    on_gap: OnGap | None = None  # called for records that retention deleted; if None, they are an error
+    strict: bool = False  # raise if a tombstone may have been missed
     began: Token | None = None  # of its first response, if that was for the partition's first record
 
     def __post_init__(self) -> None:
@@ -68,18 +68,18 @@ class Cursor:
 
     @property
     def exhausted(self) -> bool:
-        """True when nothing more is to be fetched."""
+        """Whether everything up to `end` has been fetched."""
         return self.end is not None and self.fetched >= self.end
 
     @property
     def finished(self) -> bool:
-        """True when everything up to `end` is unpacked."""
+        """Whether everything up to `end` is unpacked."""
         return self.end is not None and self.position >= self.end
 
     def at(self, next_offset: int, *, is_certain: bool | None = None) -> Cursor:
-        """Return a cursor of the same partition that goes on at `next_offset`.
+        """Return a cursor of the same partition at `next_offset`.
 
-        `is_certain`: the user asked for exactly this offset; None: as before.
+        `is_certain` says whether the user asked for exactly this offset; None keeps the current setting.
         """
         may_begin_later = self.may_begin_later if is_certain is None else not is_certain
         moved = Cursor(self.topic, self.partition, next_offset, self.end, may_begin_later=may_begin_later)
@@ -89,9 +89,9 @@ class Cursor:
         return moved
 
     def arrived(self, response: service_pb2.FetchResponse) -> bool:
-        """Check a response and move `fetched` behind it; True: it is worth unpacking.
+        """Verify a response, advance `fetched` past it, and return whether it needs decoding.
 
-        Raises DataDamaged, MissingExtra, DeletesMissed, and then nothing has moved.
+        Raises DataDamaged, MissingExtra or DeletesMissed with nothing changed.
         """
         if self.strict:
             self._check_deletes(response)
@@ -99,14 +99,14 @@ class Cursor:
         for batch in response.batches:
             check_arrived(self.topic, self.partition, batch)
             fetched = max(fetched, batch.base_offset + batch.header.span)
-        self.fetched = max(fetched, response.next_offset)  # behind a range without records
+        self.fetched = max(fetched, response.next_offset)  # skip a range without records
         self.may_begin_later = False
         self.high_watermark = max(self.high_watermark, response.high_watermark)
         self.token = self.token.merged(response.token)
         return True
 
     def _check_deletes(self, response: service_pb2.FetchResponse) -> None:
-        """Raise DeletesMissed if it may have read values whose deletion is gone."""
+        """Raise DeletesMissed if compaction may have removed tombstones for values that were already read."""
         if self.began is None:
             is_first = self.fetched <= response.start_offset
             self.began = Token(response.token) if is_first else NO_TOKEN
@@ -117,11 +117,11 @@ class Cursor:
             )
 
     def begin_later(self, earliest: int) -> bool:
-        """Go on at the log's start, which has moved. False: no one would be told of what is gone."""
+        """Skip to the partition's new start offset. Return False if the gap could not be reported."""
         if earliest <= self.fetched:
             return False
         if self.on_gap is not None:
-            first, self.fetched = self.fetched, earliest  # `position` follows, behind what is to be unpacked
+            first, self.fetched = self.fetched, earliest  # `position` follows once the buffer is decoded
             self.on_gap(self.topic_partition, first, earliest)
             return True
         if not self.may_begin_later:
@@ -130,9 +130,9 @@ class Cursor:
         return True
 
     def unpack(self, response: service_pb2.FetchResponse) -> Iterator[RecordBatch]:
-        """Yield batches trimmed to the requested range, without records unpacked before; move `position`.
+        """Decode the new records of a response that are in the requested range, advancing `position`.
 
-        Raises UnreadableBatch for a batch that cannot be unpacked; the next step goes on behind it.
+        The iterator raises UnreadableBatch for a batch that cannot be decoded, and then continues after it.
         """
         steps: tuple[service_pb2.FetchedBatch | int, ...] = (*response.batches, response.next_offset)
         return filter(None, map(self._unpacked, steps))  # a generator would end at the first error
@@ -143,7 +143,7 @@ class Cursor:
             return None
         try:
             return self._trimmed(fetched)
-        finally:  # also behind offsets that the cleaner has left out
+        finally:  # also skip offsets that compaction has removed
             self.position = max(self.position, fetched.base_offset + fetched.header.span)
 
     def _trimmed(self, fetched: service_pb2.FetchedBatch) -> RecordBatch:
@@ -167,9 +167,9 @@ class Cursor:
 
 
 def check_arrived(topic: str, partition: int, fetched: service_pb2.FetchedBatch) -> None:
-    """Check that a batch is undamaged and that this client has its codec. Raises DataDamaged, MissingExtra.
+    """Verify a batch's checksum, and that its codec is installed. Raises DataDamaged, MissingExtra.
 
-    A missing codec has to show here: if it showed on unpacking, the reader would go on behind the batch.
+    A missing codec must be detected here: an error during decoding would skip the batch.
     """
     try:
         check_batch(fetched.header, fetched.body)

@@ -1,4 +1,4 @@
-"""From the bytes of a record to the key and value that the user wants."""
+"""Applies a consumer's key and value deserializers."""
 
 from __future__ import annotations
 
@@ -38,13 +38,16 @@ class Deserializers(Generic[K, V]):
         return results
 
     def results_in_thread(self, records: Iterable[Record]) -> list[Deserialized]:
-        """As results(), in a worker thread."""
+        """Like results(), but in a worker thread."""
         assert self._lock is not None
         with self._lock:
             return self.results(records)
 
     def records(self, records: Iterator[Record]) -> Iterator[Record[K, V]]:
-        """Yield records as the user wants them. The step after a DeserializationFailed goes on behind it."""
+        """Yield deserialized records.
+
+        After DeserializationFailed, the iterator continues with the next one.
+        """
         return map(self._record, records)  # a generator would end at the first error
 
     def _record(self, record: Record) -> Record[K, V]:

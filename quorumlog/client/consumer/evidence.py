@@ -1,4 +1,4 @@
-"""The evidence that a program has processed what it was given last, for every mode that commits by itself.
+"""Decides whether the application has processed its last delivery, for the modes that auto-commit.
 
 Asking for more is always evidence. Otherwise it depends on how the program ends:
 
@@ -30,7 +30,7 @@ _Item = TypeVar("_Item")
 
 
 class Ending(Enum):
-    """How a program stops reading."""
+    """How the application stopped reading."""
 
     BLOCK = "a `with` block ended normally"
     CLOSE = "close() was called"
@@ -42,13 +42,16 @@ class Ending(Enum):
 
     @classmethod
     def of_close(cls) -> Ending:
-        """Call it in the program's thread or task: only there is the exception visible."""
+        """Classify a close() call.
+
+        Call this in the application's thread or task, where its exception is visible.
+        """
         has_crashed = hasattr(sys, "last_value") and not threading.main_thread().is_alive()  # in `atexit`
         return cls.FAILURE if has_crashed or sys.exc_info()[0] is not None else cls.CLOSE
 
 
 class Traversal:
-    """How far the program has gone through a batch of `size` records."""
+    """Tracks how much of a batch of `size` records the application has read."""
 
     __slots__ = ("_indexed", "_is_finished", "_items", "_size")
 
@@ -59,7 +62,7 @@ class Traversal:
         self._items: Iterator[Any] = iter(())  # of the latest iteration
 
     def over(self, items: Iterator[_Item]) -> Iterator[_Item]:
-        """Return an iterator that notes its end, without a Python call for each item."""
+        """Return an iterator that records its exhaustion, without a Python call per item."""
         self._is_finished, self._items = False, items
         return chain(items, self._finish())
 
@@ -68,7 +71,7 @@ class Traversal:
         yield from ()
 
     def index(self, index: SupportsIndex | slice) -> None:
-        """Note the records that the program has read by a valid index or slice."""
+        """Record which items the application has read through a valid index or slice."""
         if isinstance(index, slice):
             self._indexed.update(range(self._size)[index])
         else:
@@ -84,14 +87,14 @@ class Traversal:
         return self._is_finished is None and not self._indexed
 
     def is_complete(self, *, is_first: bool) -> bool:
-        """Say whether the batch counts as processed, unless the program has failed."""
+        """Return whether the batch counts as processed, unless the program has failed."""
         if self._is_finished is None:
             return is_first and len(self._indexed) >= self._size
         return self._is_finished
 
 
 class TraversedList(list[_Item]):
-    """The program's own copy of a batch, which notes how it is read."""
+    """The application's copy of a list of records, which tracks how it is read."""
 
     def __init__(self, items: Iterable[_Item], traversal: Traversal) -> None:
         super().__init__(items)
@@ -119,7 +122,7 @@ class TraversedList(list[_Item]):
 
 
 class TraversedBatch(RecordBatch):
-    """A batch of columns that notes how its records, keys and values are read."""
+    """A RecordBatch that tracks how its records, keys and values are read."""
 
     _traversal: Traversal
 
@@ -148,7 +151,7 @@ class TraversedBatch(RecordBatch):
 
 
 def warn_of_no_progress(count: int) -> None:
-    """Say why a program that ends like this every time gets the same records every time."""
+    """Warn that a program which always exits this way will always receive the same records."""
     log.warning(
         (
             "%d record(s) will be redelivered, because they are not known to be processed. Iterate over each "

@@ -1,4 +1,4 @@
-"""Handover: the user's next records. A synchronous consumer's user takes them on a thread of their own."""
+"""Handover: passes the next records from the event loop to the user, who may be on another thread."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from quorumlog.client.consumer.evidence import (
 
 
 class Handover(Generic[K, V]):
-    """Records, or a batch, between the event loop's thread and the user's.
+    """Holds records, or a batch, between the event loop's thread and the user's.
 
-    A signal handler may raise in the user's thread between any call and the next step. So no call removes
-    anything, because its result could be lost: one assignment or `del` does, after everything that can fail.
+    A signal handler may raise in the user's thread after any call. So no call removes anything, because its
+    result could be lost: a single assignment or `del` does, after everything that can fail.
 
-    - `given` is what the user works on: of a consumer group, it is not done yet. A list is never the user's
-      own, who may change theirs.
-    - The loop's thread puts something here only when nothing is here.
-    - Several threads may take. Between looking at the first record and its `del` there is no call, so Python
-      does not switch threads there.
+    - `given` is the delivery in flight, which a consumer group has not counted as processed yet. It is never
+      the list that the user holds, because the user may modify that.
+    - The loop's thread adds records only when the handover is empty.
+    - Several threads may take records. There is no call between reading the first record and its `del`, so
+      Python does not switch threads there.
     """
 
     __slots__ = (
@@ -43,12 +43,12 @@ class Handover(Generic[K, V]):
     )
 
     def __init__(self) -> None:
-        self.is_watched = False  # the consumer commits what is processed, so it needs evidence
+        self.is_watched = False  # the consumer auto-commits, so it tracks what the user reads
         self.is_looping = False  # the program has begun a `for` over single records
-        self.first: Record[K, V] | RecordBatch | None = None  # that the program was ever to get
+        self.first: Record[K, V] | RecordBatch | None = None  # the consumer's very first delivery
         self._traversal: Traversal | None = None  # of the latest batch
         self._is_concluded = False
-        self.lacks_progress = False  # the program has stopped normally, and its first delivery does not count
+        self.lacks_progress = False  # the application exited normally without processing its first delivery
         self.records: deque[Record[K, V]] = deque()
         self.batch: RecordBatch | None = None
         self.given: Record[K, V] | RecordBatch | list[Record[K, V]] | None = None
@@ -57,18 +57,18 @@ class Handover(Generic[K, V]):
         return bool(self.records) or self.batch is not None
 
     def put(self, records: Iterable[Record[K, V]]) -> None:
-        """Put records here."""
+        """Add records for the user."""
         assert not self
         self.records = deque(records)
 
     def at_most(self, count: int, *, for_user: bool = False) -> list[Record[K, V]]:
-        """Take the oldest records."""
+        """Take up to `count` of the oldest records."""
         while records := self.records:
-            try:  # not suppress(): its end is a call
+            try:  # not suppress(), whose exit is a call
                 given, rest = list(islice(records, count)), deque(islice(records, count, None))
                 taken = self.copy_of(given) if for_user else given
                 if self.records is records and records[0] is given[0]:
-                    self.given = given  # before it is missed among the others
+                    self.given = given  # first, so that it is never in neither place
                     self.records = rest
                     return taken
             except (IndexError, RuntimeError):  # another thread was faster
@@ -76,7 +76,7 @@ class Handover(Generic[K, V]):
         return []
 
     def take_batch(self) -> RecordBatch | None:
-        """Take the batch for the user; None: it is gone, to another thread or with its partition."""
+        """Take the batch. Return None if another thread took it or its partition was dropped."""
         if (batch := self.batch) is None:
             return None
         taken = self.view_of(batch)
@@ -101,7 +101,7 @@ class Handover(Generic[K, V]):
         return TraversedBatch.of(batch, self._traversal)
 
     def watch(self, traversal: Traversal) -> None:
-        """Note how the program goes through a batch that is not made here."""
+        """Track the application's progress through a batch that was created elsewhere."""
         self._traversal = traversal
 
     def progress(self) -> object:
@@ -109,7 +109,10 @@ class Handover(Generic[K, V]):
         return len(self.records), None if self._traversal is None else self._traversal.progress
 
     def conclude(self, ending: Ending) -> None:
-        """The program stops: `given` is done if there is evidence for that. Only the first call counts."""
+        """Mark the last delivery as processed if the application provably finished it.
+
+        Only the first call counts.
+        """
         given, is_concluded, self._is_concluded = self.given, self._is_concluded, True
         if is_concluded or given is None or ending is Ending.FAILURE or not self.is_watched:
             return
@@ -125,19 +128,19 @@ class Handover(Generic[K, V]):
 
     @property
     def partitions(self) -> list[TopicPartition]:
-        """The partitions that something here is of."""
+        """The partitions that have records in the handover."""
         found = dict.fromkeys((each.topic, each.partition) for each in self._all())
         return [TopicPartition(*partition) for partition in found]
 
     def next_offset(self, partition: TopicPartition) -> int | None:
-        """Return the offset of the next record of a partition; None: there is none here."""
+        """Return the offset of a partition's next record in the handover, or None if there is none."""
         for each in self._all():
             if (each.topic, each.partition) == partition:
                 return each.offsets[0] if isinstance(each, RecordBatch) else each.offset
         return None
 
     def counts(self) -> Counter[tuple[str, int]]:
-        """Return the number of records here, by partition. Any thread may ask."""
+        """Return the number of waiting records by partition. Any thread may call this."""
         counts = Counter((each.topic, each.partition) for each in list(self.records))
         if (batch := self.batch) is not None:
             counts[batch.topic, batch.partition] += len(batch)
@@ -159,7 +162,7 @@ class Handover(Generic[K, V]):
 
     @property
     def waiting(self) -> Sequence[Record[K, V]] | RecordBatch:
-        """What is here."""
+        """The records or batch that are waiting for the user."""
         return list(self.records) if self.batch is None else self.batch
 
     def _all(self) -> Iterator[Record[K, V] | RecordBatch]:

@@ -37,7 +37,7 @@ def marks_of(records: Iterable[Record[Any, Any]]) -> dict[int, Mark]:
 
 
 async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPartition, Mark]) -> None:
-    """Raise WrongCluster if an offset store has a mark of another history. Raises QuorumlogError."""
+    """Raise WrongCluster if an offset store has a mark from a diverged log. Raises QuorumlogError."""
     for topic in dict.fromkeys(each.topic for each in marks):
         of_topic = {each.partition: mark for each, mark in marks.items() if each.topic == topic}
         with suppress(errors.UnknownTopic, errors.PermissionDenied):  # its readers report that
@@ -46,7 +46,7 @@ async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPa
 
 
 async def check_refusal(connection: Connection, group: str, fences: Mapping[TopicPartition, int]) -> None:
-    """Raise WrongCluster if an offset store has refused fences that are the newest of this log."""
+    """Raise WrongCluster if an offset store has rejected fencing tokens that are the newest in this log."""
     topics = {each.topic for each in fences}
     request = pb.DescribeGroupRequest(group=group, topics=topics, consistency=pb.CONSISTENCY_LINEARIZABLE)
     newest = {
@@ -68,9 +68,9 @@ def _other_history(group: str, what: str) -> errors.WrongCluster:
 
 
 async def diverged(connection: Connection, topic: str, marks: Mapping[int, Mark]) -> list[int]:
-    """Return the partitions whose marks are of another history. Raises QuorumlogError.
+    """Return the partitions whose marks come from a diverged log. Raises QuorumlogError.
 
-    It cannot tell if retention has deleted everything up to a mark.
+    Divergence is undetectable if retention has deleted everything up to a mark.
     """
     known = {partition: mark for partition, mark in marks.items() if mark.append_time_ms}
     if not known:
@@ -97,7 +97,7 @@ async def diverged(connection: Connection, topic: str, marks: Mapping[int, Mark]
 async def _is_in_log(
     connection: Connection, topic: str, partition: int, mark: Mark, after: pb.OffsetAnswer
 ) -> bool:
-    """Look at the record itself. `after`: the first record that was appended later."""
+    """Check a mark against the record itself. `after` is the first record that was appended later."""
     last = mark.offset - 1
     request = pb.FetchRequest(
         topic=topic, partition=partition, offset=last, max_bytes=1, consistency=pb.CONSISTENCY_LINEARIZABLE

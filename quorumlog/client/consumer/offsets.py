@@ -1,4 +1,4 @@
-"""Offsets of partitions: the first, the next, those of a time."""
+"""Looks up the start offset, the end offset or the offset at a time, for partitions of a topic."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ async def look_up(
     node: Node = "",
     deadline: Deadline | None = None,
 ) -> tuple[list[int], Token]:
-    """Return the offset for each (partition, where), and the token of the state that they reflect.
+    """Resolve each (partition, position) to an offset. Also return the token of the state that was read.
 
-    `freshness`: the request's fields that say how much the replica must have applied. `node`: the address to
-    ask, or a function that chooses it; empty: any. The token is empty if no node had to be asked.
+    `freshness` has the request's consistency fields. `node` is the address to query, a function that chooses
+    it, or "" for any node. The token is empty if no request was needed.
     """
     queries = [where.queries(partition) for partition, where in wanted]
     request = service_pb2.ListOffsetsRequest(topic=topic, queries=[one for each in queries for one in each])
@@ -52,7 +52,7 @@ def freshness(connection: Connection, consistency: Consistency) -> dict[str, Any
 async def offsets_of(
     connection: Connection, topic: str, consistency: Consistency, where: StartAt
 ) -> dict[int, int]:
-    """Return the offset of one place in each partition of a topic. Raises UnknownTopic."""
+    """Resolve one position to an offset in each partition of a topic. Raises UnknownTopic."""
     fresh, deadline = freshness(connection, consistency), connection.deadline()
     topic = topic_name(topic)
     while True:

@@ -56,11 +56,11 @@ class ConsumerOptions:
     end: End = None  # None: follow; in reverse: the records there now
     from_node: str | None = None  # "any", "leader", "nearest", a node id or address; None: any
     consistency: Consistency = "session"
-    after: After = None  # at least this write is seen, beside this client's own
+    after: After = None  # a write that must be visible, besides this client's own
     max_buffered_bytes: int = 16 * 1024 * 1024
     max_fetch_bytes: int = 1024 * 1024
-    reverse: bool = False  # the newest first, each partition for itself
-    strict: bool = False  # no deletion in a compacted topic may be missed
+    reverse: bool = False  # newest first, within each partition
+    strict: bool = False  # raise if a tombstone may have been missed
     key_deserializer: Callable[[bytes], Any] | None = None
     value_deserializer: Callable[[bytes], Any] | None = None
     group: str | None = None  # the consumer group that it reads for
@@ -88,7 +88,7 @@ class ConsumerOptions:
             raise WrongType(f"from_node: expected a str or None, got {shown(self.from_node)}")
         callback("key_deserializer", self.key_deserializer)
         callback("value_deserializer", self.value_deserializer)
-        # Copies, of the types that requests need.
+        # Store copies, converted to the types that requests need.
         object.__setattr__(self, "after", _token(self.after))
         object.__setattr__(self, "partitions", _partition_numbers(self.partitions))
         if isinstance(self.end, Mapping):
@@ -99,7 +99,7 @@ class ConsumerOptions:
             object.__setattr__(self, "end", ends)
 
     def in_group(self, topics: Sequence[TopicChoice]) -> GroupOptions:
-        """Return how the consumer takes part in its group. Raises UnknownOption."""
+        """Return the consumer's group options. Raises UnknownOption."""
         return GroupOptions(
             text("group", self.group),
             topics,
@@ -116,12 +116,12 @@ class ConsumerOptions:
 
     @property
     def group_settings(self) -> entry_pb2.GroupSettings:
-        """The settings of a group that this consumer is the first of. Raises UnknownOption."""
+        """The settings for the group, in case this consumer creates it. Raises UnknownOption."""
         return start_settings(parse_start(self.start))
 
 
 def consistency_of(name: Consistency) -> service_pb2.Consistency:
-    """Return the wire's word. Raises UnknownOption."""
+    """Convert a consistency name to its protobuf value. Raises UnknownOption."""
     if name not in CONSISTENCIES:
         raise errors.UnknownOption(f"consistency: expected one of {', '.join(CONSISTENCIES)}, got {name!r}")
     return CONSISTENCIES[name]

@@ -28,7 +28,7 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.token import Token
 
-LOOK_S = 5.0  # between two looks for new partitions
+LOOK_S = 5.0  # between two checks for new partitions
 
 
 class Reading(Generic[K, V]):
@@ -63,7 +63,6 @@ class Reading(Generic[K, V]):
         gauges.watch(self)
 
     def samples(self) -> Iterator[gauges.Sample]:
-        """See Gauged."""
         if self._connection.closed:  # a consumer that has reached its end needs no close()
             return
         client_id, group = self._connection.options.client_id, self._options.group or ""
@@ -72,13 +71,13 @@ class Reading(Generic[K, V]):
             yield catalogue.LAG, (client_id, group, topic, str(partition)), lag
 
     async def assign(self, partitions: list[TopicPartition], deadline: Deadline) -> None:
-        """Read these, and no others; new ones begin at the consumer's start."""
+        """Replace the assignment. New partitions begin at the consumer's start."""
         new = [each for each in dict.fromkeys(partitions) if each not in self._core.cursors]
         self._core.assign(partitions, await self.locator.cursors(new, deadline))
         self.follow()
 
     async def assign_topics(self, topics: Collection[str]) -> None:
-        """Read the partitions that the options choose from these topics."""
+        """Assign the partitions of these topics that the options select."""
         deadline = self._connection.deadline()
         partitions: list[TopicPartition] = []
         for topic in topics:
@@ -101,7 +100,7 @@ class Reading(Generic[K, V]):
                     await self._add_partitions(topic)
 
     async def _add_partitions(self, topic: str) -> None:
-        """Read the partitions that a topic has got since it was assigned; none while all of it is paused."""
+        """Assign the partitions that were added to a topic, unless the whole topic is paused."""
         core, first = self._core, TopicPartition(topic, 0)
         if topic not in self.whole:
             return
@@ -124,11 +123,11 @@ class Reading(Generic[K, V]):
         self.follow()
 
     def tolerate(self, tolerates: Callable[[str, Exception], bool]) -> None:
-        """Keep the errors of a topic from the user, if this function says so."""
+        """Set the function that decides which topic errors are hidden from the user."""
         self._fetching.tolerates = tolerates
 
     async def settled(self) -> None:
-        """Return when the partitions and their first offsets are known."""
+        """Wait until the partitions and their start offsets are known."""
         while self._replacing:
             await asyncio.wait(self._replacing.values())
 
@@ -164,7 +163,7 @@ class Reading(Generic[K, V]):
             self._replacing[effect.topic] = task
 
     def _arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
-        """Take in a reader's response."""
+        """Pass a reader's response to the core."""
         self._connection.meter.held_back(response.throttled_ms)
         self._connection.meter.fetched(cursor.topic, response)
         self._core.arrived(cursor, response)
@@ -172,12 +171,12 @@ class Reading(Generic[K, V]):
         self.changed.set()
 
     def _reader_ended(self, cursor: AnyCursor, error: BaseException | None) -> None:
-        """Let no reader end in silence: the next read raises its error, even an unexpected one."""
+        """Store a reader's error, even an unexpected one, so that the next read raises it."""
         self._core.ended(cursor, None if error is None else _told(cursor.topic_partition, error))
         self.changed.set()
 
     async def _replace(self, topic: str) -> None:
-        """Read the new topic in the place of the old one, from `start` on."""
+        """Switch to a recreated topic, beginning at `start`."""
         try:
             async with self.assigning:
                 deadline = self._connection.deadline()
@@ -194,7 +193,7 @@ class Reading(Generic[K, V]):
 
 
 def _told(partition: TopicPartition, error: BaseException) -> QuorumlogError:
-    """Return the user's error for the end of a reader."""
+    """Convert a reader's error to the one that the user sees."""
     if isinstance(error, QuorumlogError):
         return error
     failure = QuorumlogError(f"{partition.topic}/{partition.partition}: the reader failed: {error!r}")

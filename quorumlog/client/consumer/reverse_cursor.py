@@ -1,4 +1,4 @@
-"""A consumer's place in one partition which it reads from newer records to older ones. No I/O."""
+"""A consumer's position in a partition that it reads in reverse. No I/O."""
 
 from __future__ import annotations
 
@@ -22,19 +22,18 @@ STEP_MAX = 1 << 20
 @checked
 @dataclass(slots=True, eq=False)
 class ReverseCursor:
-    """How far a partition is unpacked, and how far it is fetched.
+    """Tracks how far back a partition has been fetched and decoded.
 
-    A response begins at an offset and goes on from there. So the reader asks for an offset some way back, and
-    the response has to reach up to `fetched`. One that does not is dropped, and the reader asks again from
-    closer by: at last from the record just before, whose batch always comes whole. So the reader holds one
-    response at a time.
+    Responses run forwards, so the reader requests an earlier offset, and the response must reach `fetched`.
+    If it does not, it is dropped and the reader retries from a closer offset. The last resort is the
+    preceding record, whose batch always arrives whole. So the reader holds one response at a time.
 
     Invariants:
 
-    - `fetched` is never above `position`; between them lie the responses that wait to be unpacked. Reading
-      goes on at `fetched`.
-    - `position` moves batch by batch and never up: no record is unpacked twice, and none before `end`.
-    - From `fetched` up to `bare` no record is left.
+    - `fetched <= position`; the responses between them are waiting to be decoded. Reading resumes at
+      `fetched`.
+    - `position` decreases batch by batch: no record is decoded twice, and none before `end`.
+    - There are no records between `fetched` and `bare`.
     """
 
     topic: str
@@ -45,7 +44,7 @@ class ReverseCursor:
     token: Token = NO_TOKEN
     topic_id: int = 0  # the topic that the offsets belong to, not a later one with its name; 0: unknown
     high_watermark: int = 0
-    may_begin_later: bool = False  # `end` was the log's start, which moves: records that go are no error
+    may_begin_later: bool = False  # `end` was the partition's start, so deleted records are no error
     max_bytes: int = 1 << 20  # of a response
     step: int = FIRST_STEP
     asked: int = 0
@@ -71,16 +70,16 @@ class ReverseCursor:
 
     @property
     def exhausted(self) -> bool:
-        """True when nothing more is to be fetched."""
+        """Whether everything down to `end` has been fetched."""
         return self.fetched <= self.end
 
     @property
     def finished(self) -> bool:
-        """True when everything down to `end` is unpacked."""
+        """Whether everything down to `end` is unpacked."""
         return self.position <= self.end
 
     def at(self, next_offset: int, *, is_certain: bool | None = None) -> ReverseCursor:
-        """Return a cursor of the same partition that goes on at `next_offset`; see Cursor.at()."""
+        """Return a cursor of the same partition at `next_offset`; see Cursor.at()."""
         moved = ReverseCursor(self.topic, self.partition, max(next_offset + 1, self.end), self.end)
         moved.token, moved.high_watermark = self.token, self.high_watermark
         moved.topic_id, moved.max_bytes = self.topic_id, self.max_bytes
@@ -93,15 +92,15 @@ class ReverseCursor:
         return self.asked
 
     def arrived(self, response: service_pb2.FetchResponse) -> bool:
-        """Check the response to ask_from(); False: it does not reach far enough, ask again.
+        """Verify the response to ask_from(). Return False if it falls short and must be requested again.
 
-        Raises DataDamaged, MissingExtra, and then nothing has moved.
+        Raises DataDamaged or MissingExtra with nothing changed.
         """
         for batch in response.batches:
             check_arrived(self.topic, self.partition, batch)
         self.high_watermark = max(self.high_watermark, response.high_watermark)
         self.token = self.token.merged(response.token)
-        reached = response.next_offset  # behind a range without records
+        reached = response.next_offset  # skip a range without records
         for last in response.batches[-1:]:
             reached = max(reached, last.base_offset + last.header.span)
         if reached < self.fetched:
@@ -123,7 +122,7 @@ class ReverseCursor:
             self.position = self.fetched
 
     def begin_later(self, earliest: int) -> bool:
-        """End at the log's start, which has moved up. False: that would skip records that were asked for."""
+        """End at the partition's new start offset. Return False if that would skip requested records."""
         if not self.may_begin_later or earliest <= self.end:
             return False
         self.end = earliest
@@ -133,9 +132,9 @@ class ReverseCursor:
         return True
 
     def unpack(self, response: service_pb2.FetchResponse) -> Iterator[RecordBatch]:
-        """Yield batches trimmed to the requested range, newest first, as are their records; move `position`.
+        """Decode the records of a response that are in the requested range, newest first, moving `position`.
 
-        Raises UnreadableBatch for a batch that cannot be unpacked; the next step goes on behind it.
+        The iterator raises UnreadableBatch for a batch that cannot be decoded, and then continues after it.
         """
         return filter(None, map(self._unpacked, reversed(response.batches)))
 

@@ -1,4 +1,4 @@
-"""Starts and ends of a consumer: the forms that users may write, and the offsets that they mean."""
+"""Parses a consumer's `start` and `end` arguments, and resolves them to offsets."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ _LATEST = ("latest", "end")
 
 @dataclass(frozen=True, slots=True)
 class StartAt:
-    """Exactly one is set: an offset, how many from the end or the start, a time; or earliest."""
+    """A parsed position: an offset, a distance from the end or start, or a time.
+
+    If none is set, the earliest.
+    """
 
     offset: int | None = None
     from_end: int | None = None  # 0: the end itself
@@ -81,7 +84,7 @@ def parse_start(start: Start, now: dt.datetime | None = None, *, name: str = "st
 
 
 def parse_moment(moment: Moment, now: dt.datetime | None = None, *, name: str = "moment") -> StartAt:
-    """Return which time is meant: milliseconds since 1970, or a time as for parse_start()."""
+    """Parse a time: milliseconds since 1970, or any time that parse_start() accepts."""
     number = _whole(name, moment)
     if number is not None:
         return StartAt(append_time_ms=number)
@@ -89,7 +92,7 @@ def parse_moment(moment: Moment, now: dt.datetime | None = None, *, name: str = 
 
 
 def _whole(name: str, value: object) -> int | None:
-    """Return a whole number of any kind as an int; None: it is none. Raises UnknownOption."""
+    """Return any integer type as an int, or None for other values. Raises UnknownOption."""
     try:
         number = operator.index(value)  # type: ignore[arg-type] # it checks that
     except TypeError:
@@ -101,7 +104,7 @@ def _whole(name: str, value: object) -> int | None:
 
 
 def _check_number(name: str, number: int) -> None:
-    """Raise UnknownOption for a number that no offset or time can have: the wire would not take it."""
+    """Raise UnknownOption for an offset or time that is outside the protocol's range."""
     if abs(number) > OFFSET_MAX:
         raise UnknownOption(f"{name}: expected at most {OFFSET_MAX}, got {number}")
 

@@ -1,1 +1,1 @@
-"""The link to nodes over gRPC: the one room of the client that knows gRPC's channels, statuses and errors."""
+"""The gRPC transport. This is the only package of the client that imports gRPC."""

@@ -1,4 +1,4 @@
-"""gRPC channels: one per address for small calls, others for records, new ones for new certificates."""
+"""The client's gRPC channels: one per address for small calls, and separate ones for records."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, STREAMS_PER_CONNECTION
 _OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", MESSAGE_BYTES_MAX),
-    # gRPC's own pauses of 1 s to 2 min between connection attempts would be most of a failover.
+    # gRPC's default backoff of 1 s to 2 min between connection attempts would dominate a failover.
     ("grpc.initial_reconnect_backoff_ms", 100),
-    # No pause, but the time that one attempt gets. With TLS it takes three or four round trips.
+    # Despite its name, this is the timeout of one attempt. With TLS that takes three or four round trips.
     ("grpc.min_reconnect_backoff_ms", 2000),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # A name is looked up again with each attempt: gRPC's own pause of 30 s would outlast a node that moves.
+    # Resolve the name for each attempt: gRPC's default of 30 s is too slow for a node that moves.
     ("grpc.dns_min_time_between_resolutions_ms", 100),
     # Each client of a process has its own connections, and with them its own flow-control windows.
     ("grpc.use_local_subchannel_pool", 1),
@@ -36,41 +36,41 @@ _OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),  # the client retries: it knows which requests may be repeated
 )
-# A node whose network is cut says nothing: pings notice it within 3 s. Nodes permit two a second.
+# Keepalive pings detect a network partition within 3 s. Nodes permit two pings per second.
 _CALL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.keepalive_time_ms", 1_000),
     ("grpc.keepalive_timeout_ms", 2_000),
-    ("grpc.http2.ping_timeout_ms", 2_000),  # newer versions of gRPC go by this one: a minute by default
-    ("grpc.keepalive_permit_without_calls", 1),  # silence_watch.py goes by this connection
+    ("grpc.http2.ping_timeout_ms", 2_000),  # newer gRPC versions use this one: a minute by default
+    ("grpc.keepalive_permit_without_calls", 1),  # silence_watch.py relies on this connection
 )
-# Here pings wait behind records. They only have to notice that this one connection is lost.
+# On these connections pings queue behind records. They only need to detect the loss of the connection itself.
 _STREAM_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.keepalive_time_ms", 3_000),
     ("grpc.keepalive_timeout_ms", 30_000),
     ("grpc.http2.ping_timeout_ms", 30_000),
 )
 
-# Opens a channel to an address in place of gRPC: an embedded log's.
+# Replaces gRPC's function for opening a channel, for an embedded log.
 OpenChannel: TypeAlias = Callable[[str], Any]
 
 # After its certificate was replaced, a channel stays open for calls that are about to begin, and then for its
 # streams.
 _IN_HAND_S = 10.0
 _RETIRING_S = 3600.0
-# The shortest time between two looks at the TLS files.
+# The minimum interval between two checks of the TLS files.
 _LOOK_AGAIN_S = 1.0
 
 FOR_CALLS: Final = 0  # the connection without streams: calls never wait behind them
 
 
 class StreamPlaces:
-    """Counts the streams of each connection. An address and a number from 1 on identify one."""
+    """Counts the streams on each connection, which is identified by its address and a number from 1."""
 
     def __init__(self) -> None:
         self._streams: Counter[tuple[str, int]] = Counter()
 
     def take(self, address: str) -> int:
-        """Return the number of a connection with room for one more stream, and count the stream."""
+        """Reserve a stream on a connection that has capacity, and return the connection's number."""
         number = next(
             each for each in count(FOR_CALLS + 1) if self._streams[address, each] < STREAMS_PER_CONNECTION
         )
@@ -78,7 +78,7 @@ class StreamPlaces:
         return number
 
     def give_back(self, address: str, number: int) -> None:
-        """Free the place of a stream that has ended."""
+        """Release the slot of a stream that has ended."""
         self._streams[address, number] -= 1
         assert self._streams[address, number] >= 0, (address, number)
         if not self._streams[address, number]:
@@ -125,11 +125,11 @@ class Channels:
             self._retire(self._channels.pop(key)[0])
 
     def look_again(self) -> None:
-        """Have the next call check whether the TLS files were replaced: a node refused those in use."""
+        """Make the next call check for replaced TLS files, because a node rejected the current ones."""
         self._looked_s = float("-inf")
 
     def renew(self) -> bool:
-        """Check the TLS files now. True: they were replaced, and new calls use the new ones."""
+        """Reload the TLS files now, and return whether they have changed."""
         before = self._stamp
         self.look_again()
         self._renew()
@@ -174,7 +174,7 @@ class Channels:
             self._tls.check(time.time())
             self._credentials = credentials(self._tls)
         except UnknownOption:
-            return  # the files are being replaced right now, or are worse than those in use
+            return  # the files are being replaced, or the new ones are invalid
         self._stamp = stamp
         for channel, _ in self._channels.values():
             self._retire(channel)

@@ -1,4 +1,4 @@
-"""From a client's TLS files to gRPC's credentials."""
+"""Builds gRPC credentials from a client's TLS settings."""
 
 from __future__ import annotations
 
@@ -15,6 +15,6 @@ def credentials(tls: Tls) -> grpc.ChannelCredentials:
 
 
 def login_metadata(tls: Tls | None) -> tuple[tuple[str, str], ...]:
-    """Return the metadata of each call of a user. gRPC's call credentials would start a thread for each."""
+    """Return the login metadata for each call. gRPC's call credentials would start a thread per call."""
     authorization = authorization_of(tls)
     return ((AUTHORIZATION, authorization),) if authorization else ()

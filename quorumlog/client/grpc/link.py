@@ -1,4 +1,4 @@
-"""GrpcLink: the link to nodes over the network."""
+"""GrpcLink: the Link that uses gRPC."""
 
 from __future__ import annotations
 
@@ -31,12 +31,13 @@ _Metadata = tuple[tuple[str, str | bytes], ...]
 
 
 class GrpcLink:
-    """See Link. Opens a connection to an address with the first call to it.
+    """A Link over gRPC. It connects to an address on first use.
 
-    If the TLS files are replaced, new calls use the new certificate. The link repeats a call that a node
-    refused because of the old one: the node has done nothing.
+    If the TLS files are replaced, new calls use the new certificate. A call that a node rejected because of
+    the old one was not executed, so the link retries it.
 
-    Nodes name each other by their client addresses. For a user the link dials their login ports instead.
+    Nodes report each other's client addresses. With a password or token, the link dials their login ports
+    instead.
     """
 
     def __init__(
@@ -53,13 +54,11 @@ class GrpcLink:
         self._closed = False
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
-        """See Link."""
         self._common = self._login if name is None else (*self._login, (protocol.CLUSTER_NAME, name))
         if cluster_id:
             self._common = (*self._common, (protocol.CLUSTER_ID, cluster_id))
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
-        """See Link."""
         if record_bytes(request) > SMALL_BYTES:
             call = self._begin(
                 target, lambda methods: partial(methods.call(type(request)), request, timeout=timeout_s)
@@ -85,27 +84,23 @@ class GrpcLink:
         return Response(message, leader_of(await call.trailing_metadata()))
 
     def learn(self, status: service_pb2.StatusResponse) -> None:
-        """Note where the nodes serve users."""
+        """Record the nodes' login addresses from a status."""
         if self._login:
             self._login_addresses.update(status.login_addresses)
 
     def open_consume(self, target: Target, request: Message) -> GrpcStream:
-        """See Link."""
         stream = self._open(target, lambda methods: partial(methods.stream(type(request)), request))
         if isinstance(request, service_pb2.ConsumeRequest):
             self._watch.mark_read(stream._call)
         return stream
 
     def open_produce(self, target: Target) -> GrpcStream:
-        """See Link."""
         return self._open(target, Methods.produce)
 
     def open_join(self, target: Target) -> GrpcStream:
-        """See Link."""
         return self._open(target, Methods.join)
 
     async def close(self) -> None:
-        """See Link."""
         self._closed = True
         await self._watch.close()
         await self._channels.close()
@@ -120,7 +115,7 @@ class GrpcLink:
         return GrpcStream(self, self._begin(target, method_of), target.address, self._dialled(target))
 
     def _begin(self, target: Target, method_of: Callable[[Methods], Callable[..., Any]]) -> Any:
-        """Begin a stream or a large call, on a connection for such."""
+        """Start a stream or a large call on one of the connections for records."""
         address = self._dialled(target)
         number = self._places.take(address)
         try:
@@ -133,7 +128,7 @@ class GrpcLink:
         return call
 
     async def _is_silent(self, address: str) -> bool:
-        """Return True if nothing comes from a node. A refusal is an answer."""
+        """Probe a node, and return True if it does not respond. An error counts as a response."""
         check = self._channels.methods(address).call(health_pb2.HealthCheckRequest)
         try:
             await check(health_pb2.HealthCheckRequest(), timeout=_PROBE_S, metadata=self._common)
@@ -146,11 +141,11 @@ class GrpcLink:
         return lost(address, causes.NO_PONG if call in self._watch.ended else f"the {noun} was cancelled")
 
     def _has_renewed(self, error: QuorumlogError) -> bool:
-        """Say whether a node refused a certificate whose files were replaced meanwhile."""
+        """Return whether a node rejected a certificate whose files have been replaced since."""
         return isinstance(error, errors.Unauthenticated) and self._channels.renew()
 
     def _ended(self, error: grpc.aio.AioRpcError, address: str, *, accepted: bool) -> QuorumlogError:
-        """Return why a stream has ended. If the certificate may be at fault, another stream may do better."""
+        """Return the error that ended a stream. After a certificate error, a new stream may succeed."""
         translated = from_rpc(error, address)
         if self._has_renewed(translated):
             return lost(address, translated.message)
@@ -161,7 +156,7 @@ class GrpcLink:
 
 
 class GrpcStream(ProduceStream):
-    """See ResponseStream and ProduceStream."""
+    """A ResponseStream and ProduceStream over a gRPC call."""
 
     def __init__(self, link: GrpcLink, call: Any, address: str, dialled: str) -> None:
         self._link = link
@@ -172,7 +167,6 @@ class GrpcStream(ProduceStream):
         self._has_written = False
 
     async def accepted(self) -> bool:
-        """See ResponseStream."""
         try:
             if protocol.ACCEPTED in (await self._call.initial_metadata() or ()):
                 self._accepted = True
@@ -187,7 +181,6 @@ class GrpcStream(ProduceStream):
         return self._accepted
 
     async def read(self) -> Any | None:
-        """See ResponseStream."""
         cancellations = _cancellations()
         try:
             response = await self._call.read()
@@ -203,7 +196,6 @@ class GrpcStream(ProduceStream):
         return None if response is grpc.aio.EOF else response
 
     async def write(self, request: bytes) -> bool:
-        """See ProduceStream."""
         writing = self._call.write(request)
         if not self._has_written:  # gRPC never ends a write whose stream is cancelled while it connects
             self._has_written = True
@@ -220,7 +212,6 @@ class GrpcStream(ProduceStream):
         return True
 
     def cancel(self) -> None:
-        """See ResponseStream."""
         self._call.cancel()
 
 

@@ -28,7 +28,7 @@ STREAMS: Final = dict(_methods(streams=True))
 
 
 class Methods:
-    """The methods of one channel, each made when it is first called."""
+    """The gRPC stubs of one channel, each created on first use."""
 
     def __init__(self, channel: Any) -> None:
         self._channel = channel
@@ -37,7 +37,7 @@ class Methods:
         self._join: Any = None
 
     def call(self, request: type[Message]) -> Any:
-        """Return the method that takes one such request and gives one response."""
+        """Return the unary method for this type of request."""
         if request not in self._calls:
             path, decode = CALLS[request.DESCRIPTOR.full_name]
             self._calls[request] = self._channel.unary_unary(
@@ -46,7 +46,7 @@ class Methods:
         return self._calls[request]
 
     def stream(self, request: type[Message]) -> Any:
-        """Return the method that takes one such request and gives a stream of responses."""
+        """Return the server-streaming method for this type of request."""
         path, decode = STREAMS[request.DESCRIPTOR.full_name]
         return self._channel.unary_stream(
             path, request_serializer=request.SerializeToString, response_deserializer=decode

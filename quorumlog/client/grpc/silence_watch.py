@@ -18,7 +18,7 @@ from weakref import WeakSet
 
 from quorumlog.client.grpc.channels import Channels
 
-_LOOK_S: Final = 0.5  # a look reads the state of a channel, and sends nothing
+_LOOK_S: Final = 0.5  # the check interval; a check only reads a channel's state
 _IDLE_LOOKS: Final = 6  # without a response, before a node with Consume streams is probed
 
 
@@ -45,11 +45,11 @@ class SilenceWatch:
             self._timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look)
 
     def mark_read(self, call: Any) -> None:
-        """Take note that a watched call is a Consume stream."""
+        """Record that a watched call is a Consume stream."""
         self._reads.add(call)
 
     def heard(self, address: str) -> None:
-        """Take note that a response has come."""
+        """Record a response from a node."""
         self._heard.add(address)
         self._idle_looks.pop(address, None)
 

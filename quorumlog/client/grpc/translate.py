@@ -1,4 +1,4 @@
-"""From gRPC's errors to the client's."""
+"""Converts gRPC errors to the client's errors."""
 
 from __future__ import annotations
 

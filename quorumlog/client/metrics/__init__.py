@@ -1,4 +1,4 @@
-"""Metrics of all clients in a process, for programs that ask for them. Others import neither library.
+"""Opt-in metrics of all clients in a process. No metrics library is imported unless it is used.
 
     from quorumlog.client.metrics import prometheus      # or: otel
     prometheus.register()

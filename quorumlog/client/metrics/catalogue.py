@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple
 
-# From a write on a local disk to the default delivery timeout.
+# The buckets range from a write on a local disk to the default delivery timeout.
 BUCKETS_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 120)
 
 
 class Metric(NamedTuple):
-    """`name` and `unit` are OpenTelemetry's; the name for Prometheus follows from them."""
+    """A metric's definition.
+
+    `name` and `unit` are OpenTelemetry's; the Prometheus name is derived from them.
+    """
 
     name: str
     unit: Literal["s", "By", "{record}", "{attempt}"]

@@ -1,4 +1,4 @@
-"""Gauges cost nothing between two collections: the collecting thread reads the producers and consumers."""
+"""Gauges of producers and consumers. They are read on collection, and cost nothing in between."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Sample: TypeAlias = tuple[Metric, tuple[str, ...], int]
 
 
 class Gauged(Protocol):
-    """A part of a producer or consumer."""
+    """A part of a producer or consumer that reports gauges."""
 
     def samples(self) -> Iterator[Sample]:
         """Yield its gauges. Called from any thread."""
@@ -23,7 +23,7 @@ _watched: WeakValueDictionary[int, Gauged] = WeakValueDictionary()
 
 
 def watch(part: Gauged) -> None:
-    """Report its gauges until forget(), or until it is garbage."""
+    """Report a source's gauges until forget() is called or it is garbage-collected."""
     _watched[id(part)] = part
 
 
@@ -33,7 +33,10 @@ def forget(part: Gauged) -> None:
 
 
 def read(metric: Metric) -> dict[tuple[str, ...], int]:
-    """Return a gauge by its labels. Buffers with the same labels add up; of lags the largest counts."""
+    """Return a gauge's values by labels.
+
+    For equal labels, buffer sizes are summed and the largest lag wins.
+    """
     values: dict[tuple[str, ...], int] = {}
     for reference in _watched.valuerefs():
         part = reference()

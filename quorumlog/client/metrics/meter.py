@@ -14,7 +14,7 @@ from quorumlog.proto import service_pb2
 
 log = logging.getLogger("quorumlog.client")
 
-_TELL_AGAIN_S = 60.0  # that a quota holds the client back
+_TELL_AGAIN_S = 60.0  # between two log messages about throttling
 
 
 class Registration(ABC):
@@ -57,17 +57,17 @@ class Meter:
             self._record(catalogue.FETCHED, sum(batch.header.count for batch in response.batches), topic)
 
     def called(self, request: object, began_s: float) -> None:
-        """Count a call that has ended, well or not."""
+        """Record the duration of a call, whether or not it succeeded."""
         if registrations:
             method = type(request).__name__.removesuffix("Request")
             self._record(catalogue.CALL, time.monotonic() - began_s, method)
 
     def retried(self, error: QuorumlogError) -> None:
-        """Count a failed attempt that another one follows."""
+        """Count a failed attempt that will be retried."""
         self._record(catalogue.RETRIES, 1, error.code)
 
     def held_back(self, throttled_ms: int) -> None:
-        """Count the time for which a quota held the client back; tell the log now and then."""
+        """Count the time for which a quota throttled the client, and log it occasionally."""
         if not throttled_ms:
             return
         self._record(catalogue.THROTTLED, throttled_ms / 1000)

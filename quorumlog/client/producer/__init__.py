@@ -1,1 +1,1 @@
-"""Producing: a core without I/O, and the shell around it."""
+"""The producer: a core without I/O, and the asyncio code that drives it."""

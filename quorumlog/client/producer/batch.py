@@ -1,4 +1,4 @@
-"""A batch on its way: records gathered for one partition, then encoded, sent, and acknowledged or failed."""
+"""A producer's batch: records for one partition, which are collected, encoded, sent and acknowledged."""
 
 from __future__ import annotations
 
@@ -22,8 +22,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("quorumlog.client")
 
-# Beside its bytes a buffered record costs list slots and bytes objects; counted so that a buffer of empty
-# records is bounded too.
+# The memory overhead of a buffered record. Counting it also bounds a buffer of empty records.
 RECORD_OVERHEAD_BYTES = 64
 _HEADER_BYTES = 4  # that a header takes in a batch beside its name and value
 
@@ -36,10 +35,10 @@ def buffered_size(size: int, headers: Headers) -> int:
 
 
 class State(Enum):
-    """A batch's way: GATHERING -> SENT -> DONE, or back from SENT to WAITING after a failure."""
+    """A batch's lifecycle: GATHERING -> SENT -> DONE, or from SENT to WAITING after a failure."""
 
     GATHERING = "gathering"  # never sent
-    SENT = "sent"  # under way
+    SENT = "sent"  # in flight
     WAITING = "waiting"  # to be sent again
     DONE = "done"  # acknowledged or failed
 
@@ -48,18 +47,18 @@ class Waiter(Protocol):
     """A caller that waits for a record, such as an asyncio.Future."""
 
     def done(self) -> bool:
-        """Say whether it has stopped waiting."""
+        """Return whether the caller has stopped waiting."""
 
     def set_result(self, outcome: RecordMetadata | Batch, /) -> None:
-        """Wake it with the record's batch, which is done, or with the position of a lone record."""
+        """Wake the caller with the record's finished batch, or with the metadata of a fast-path record."""
 
 
 class Batch:
-    """Records of one partition that share one fate.
+    """Records for one partition that succeed or fail together.
 
-    - Records are added only before it is sealed; sealed bytes never change, whatever is re-sent.
-    - `ambiguous` once an attempt ended without saying whether it was applied.
-    - It is done once, with a result or an error; then `on_done` callbacks run and `waiters` wake.
+    - Records are added only before it is sealed. The sealed bytes never change, even on a retry.
+    - `ambiguous` is set once an attempt ends with an unknown outcome.
+    - It finishes once, with a result or an error. Then `on_done` callbacks run and `waiters` wake.
     """
 
     __slots__ = (
@@ -107,7 +106,7 @@ class Batch:
         self.done = False  # it is acknowledged or has failed
         self.first: RecordMetadata | None = None  # the position of its first record, once it is acknowledged
         self.error: QuorumlogError | None = None
-        self.home: object = None  # the event loop on which it ends; None: none
+        self.home: object = None  # the event loop on which it finishes, if any
         # Each on_delivery, with the position of its record, or None for all records.
         self.listeners: list[tuple[Callable[..., None], int | None]] = []
         self.callbacks: CallbackThread | None = None  # runs on_delivery for a blocking producer
@@ -143,7 +142,7 @@ class Batch:
 
     @property
     def result(self) -> BatchMetadata | None:
-        """Its position, once it is acknowledged."""
+        """The batch's metadata, once it is acknowledged."""
         if self.first is None:
             return None
         topic, partition, offset, timestamp_ms, token, raft_term, duplicate, sync_policy = self.first
@@ -167,9 +166,9 @@ class Batch:
         return position
 
     def seal(self, producer_id: int, epoch: int) -> batch_pb2.BatchHeader:
-        """Encode the records into `body`, once; return the header with the producer's place in it.
+        """Encode the records into `body` once, and return the header with the producer's id and sequence.
 
-        Arguments were checked: only a codec, memory or a bug can fail here.
+        The arguments were validated, so only a codec, lack of memory or a bug can fail here.
         """
         header = self._header
         if header is None:
@@ -198,7 +197,7 @@ class Batch:
         for callback in callbacks:
             try:
                 callback()
-            except Exception:  # one that fails keeps no other from being told
+            except Exception:  # a failing callback must not prevent the others
                 log.exception("a callback failed for a batch of %s/%s", self.topic, self.partition)
         waiters, self.waiters = self.waiters, []
         for waiter in waiters:
@@ -206,10 +205,10 @@ class Batch:
                 waiter.set_result(self)
 
     def _carry(self, span: SendSpan) -> None:
-        """Let the records name the span that they are sent by, but for those that name another."""
+        """Add the span's trace context to the records that have none of their own."""
         span.link(self._headers.values())
         if self.size + self.count * TRACE_BYTES_MAX > BATCH_BYTES_MAX:
-            return  # the batch could become too large to be taken
+            return  # the batch could exceed the size limit
         headers = self._headers
         self._headers = {at: span.carried(headers.get(at, ())) for at in range(self.count)}
 
@@ -223,7 +222,7 @@ class Batch:
         return encode_columns(self._values, self._keys, self._timestamps, self._headers, self.codec)
 
 
-# Records are checked against the configured limit when they are handed in.
+# Records were already checked against the configured limit when they were accepted.
 UNLIMITED = 1 << 31
 
 
@@ -248,7 +247,7 @@ def split_values(
 
 
 def contents_of(values: Iterable[object]) -> Sequence[bytes]:
-    """Return the values as bytes, in a list that the caller cannot change. Raises WrongType."""
+    """Return the values as bytes, in a list that the caller cannot modify. Raises WrongType."""
     given = list(values)
     if set(map(type, given)) <= {bytes}:
         return cast("list[bytes]", given)

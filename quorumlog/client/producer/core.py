@@ -41,13 +41,13 @@ from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.protocol import MIB, RECORD_BYTES_MAX
 from quorumlog.proto.token import Token
 
-MAX_REQUESTS = 8  # under way at once: enough to fill a 1 ms round trip, few enough to repeat after a failure
-REQUEST_BYTES = MIB  # a request takes no further batch above this
+MAX_REQUESTS = 8  # in flight at once: enough to fill a 1 ms round trip, few enough to repeat after a failure
+REQUEST_BYTES = MIB  # no further batch is added to a request above this size
 
 # A body may take 8 MiB at most, and one record of 1 MiB may come on top of what a batch already holds.
 LARGEST_BATCH_BYTES = 4 * MIB
 
-MAX_FAILED_KEPT = 10_000  # batches, for a user who never flushes; beyond it only the count goes on
+MAX_FAILED_KEPT = 10_000  # batches; bounds memory if the user never flushes. Further ones are only counted
 
 CODECS = {
     None: batch_pb2.CODEC_NONE,
@@ -59,19 +59,17 @@ CODECS = {
 
 @dataclass(frozen=True, slots=True)
 class ProducerOptions:
-    """How a producer behaves; the defaults are right for most."""
+    """The options of AsyncClient.producer()."""
 
     delivery_timeout_ms: int = 120_000  # from send() to acknowledgement, all retries included
-    max_batch_size: int = (
-        MIB  # the cost of a record falls up to here; a read of one record gives its whole batch
-    )
+    max_batch_size: int = MIB  # larger batches are no cheaper per record, and are always read whole
     buffer_memory: int = 32 * MIB
     compression_type: str | None = None  # None | "lz4" | "zstd"
     enable_idempotence: bool = True
     max_record_size: int = RECORD_BYTES_MAX
-    linger_ms: int = 0  # how long a record may wait for others, if nothing is under way
-    exit_flush_ms: int = 5_000  # for records under way when the program ends without close()
-    # The core needs none of these: they are the shell's.
+    linger_ms: int = 0  # how long a record may wait for others, if nothing is in flight
+    exit_flush_ms: int = 5_000  # for records in flight when the program ends without close()
+    # The core does not use the remaining options; AsyncProducer does.
     partitioner: Partitioner | None = None
     on_delivery: OnDelivery | None = None
     key_serializer: Callable[[Any], bytes] | None = None
@@ -104,7 +102,7 @@ POLICY_NAMES = {number: name.removeprefix("SYNC_").lower() for name, number in e
 
 @dataclass(slots=True)
 class Request:
-    """Batches that travel together; answers come in the order of the requests."""
+    """The batches of one produce request. Responses arrive in the order of the requests."""
 
     correlation: int
     batches: list[Batch]
@@ -114,15 +112,15 @@ class Request:
 
 @dataclass(slots=True)
 class ProducerCore:
-    """The records on their way to one Raft group, which knows this producer by an identity of its own.
+    """Tracks the unacknowledged records for one Raft group, in which this producer has its own id.
 
     Invariants:
 
-    - `in_flight` holds the requests whose answers are awaited, oldest first.
-    - `_active` holds exactly the streams that have work; those served last stand last.
-    - `buffered_bytes` is the sum of the sizes of all batches that are not done, and of the lone record.
-    - While there is a lone record (see lone.py), `_active` and `in_flight` are empty. Every method that adds,
-      sends or ends a batch adopts it first.
+    - `in_flight` holds the requests that await a response, oldest first.
+    - `_active` holds exactly the streams that have work, least recently served first.
+    - `buffered_bytes` is the total size of all unfinished batches and of the fast-path record.
+    - While there is a fast-path record (see Lone), `_active` and `in_flight` are empty. Every method that
+      adds, sends or ends a batch first adopts that record into a batch.
     """
 
     options: ProducerOptions
@@ -133,7 +131,7 @@ class ProducerCore:
     in_flight: deque[Request] = field(default_factory=deque)
     buffered_bytes: int = 0
     not_before_s: float = 0.0  # nothing is sent sooner, after a failure
-    redirect: QuorumlogError | None = None  # set by an answer that says that another node leads
+    redirect: QuorumlogError | None = None  # set by a response that names another leader
     _failed: deque[Batch] = field(default_factory=deque)  # since take_undelivered()
     _failed_more: int = 0  # records beyond those
     fatal: QuorumlogError | None = None  # set when nothing can be sent any more
@@ -153,21 +151,21 @@ class ProducerCore:
 
     @property
     def room(self) -> bool:
-        """True when more records may be added. One record of any size always fits an empty buffer."""
+        """Whether more records may be added. One record of any size always fits an empty buffer."""
         return self.buffered_bytes < self.options.buffer_memory
 
     @property
     def idle(self) -> bool:
-        """True when every record has ended."""
+        """Whether every record is acknowledged or has failed."""
         return self._lone is None and not self._active
 
     @property
     def has_single_caller(self) -> bool:
-        """True if a record that was just added need not wait for others: none came with the one before."""
+        """Whether records seem to arrive one at a time, so that a new one need not wait for others."""
         return self._sent_records == 1 and not self.in_flight and self._lone is None
 
     def hasten(self) -> None:
-        """Let no record here linger: a caller waits for them."""
+        """Make all buffered records ready to send without lingering, because a caller waits for them."""
         self._adopt()
         if self.options.linger_ms:
             for stream in self._active.values():
@@ -175,21 +173,21 @@ class ProducerCore:
 
     @property
     def needs_identity(self) -> bool:
-        """True when some partition waits for a producer id that on_identity() must bring."""
+        """Whether some partition waits for a producer id that on_identity() must bring."""
         return any(self._wants_identity(stream) for stream in self._active.values())
 
     def pending(self) -> Iterator[tuple[str, int, int]]:
-        """Yield topic, partition and number of records of everything that is not done. For any thread."""
+        """Yield the topic, partition and record count of everything unfinished. Any thread may call this."""
         if (lone := self._lone) is not None:
             yield lone[0].topic, lone[0].partition, 1
         for batch in self.batches():
             yield batch.topic, batch.partition, batch.count
 
     def batches(self) -> Iterator[Batch]:
-        """Iterate over the batches that are not done. A lone record has none until hasten()."""
+        """Iterate over the unfinished batches. A fast-path record has no batch until `hasten`."""
         for stream in list(
             self._active.values()
-        ):  # at once: the synchronous flavour counts from its own thread
+        ):  # copy in one step: a blocking producer counts from its own thread
             waiting = [*stream.window, *stream.closed, *([stream.open] if stream.open else [])]
             yield from (batch for batch in waiting if not batch.done)
 
@@ -206,10 +204,11 @@ class ProducerCore:
         delay_ms: int = 0,
         size: int = 0,
     ) -> tuple[Batch, int]:
-        """Take a record; return its batch and its position there. Raises RecordTooLarge.
+        """Add a record, and return its batch and its position in it. Raises RecordTooLarge.
 
-        `expected_end`: the offset that it must get. `delay_ms`: it is a job that waits for so long. Such a
-        record is a batch of its own. `size`: its buffered_size(), if the caller has called check_size().
+        `expected_end` is the offset that the record must get, and `delay_ms` the delay of a job. With either,
+        the record gets its own batch. `size` is its buffered_size(), if the caller has already called
+        check_size().
         """
         if self._lone is not None:
             self._adopt()
@@ -233,7 +232,7 @@ class ProducerCore:
     def add_to(
         self, batch: Batch, value: bytes | None, key: bytes | None, headers: Headers, stamp: int, size: int
     ) -> int:
-        """As add(), to the open batch that add() has just returned. Returns 0 if the record does not fit."""
+        """Add a record to the open batch that add() has just returned. Return 0 if it does not fit."""
         if batch.size + size > self.options.max_batch_size:
             return 0
         self.buffered_bytes += size
@@ -242,7 +241,7 @@ class ProducerCore:
     def add_values(
         self, topic: str, partition: int, values: Sequence[bytes], size: int, timestamp_ms: int, now_s: float
     ) -> Batch:
-        """Take values of one batch, `size` bytes together; see split_values()."""
+        """Add one batch of values with `size` bytes in total; see split_values()."""
         self._adopt()
         stream = self._activate(topic, partition)
         stream.close_open()
@@ -302,9 +301,9 @@ class ProducerCore:
     def lone_request(
         self, topic: str, partition: int, record: LoneRecord, now_s: float, timeout_ms: int, on_lone: OnLone
     ) -> bytes | None:
-        """Return the ProduceRequest for a lone record, which counts as sent. None: use add() instead.
+        """Return the ProduceRequest for a fast-path record, which counts as sent, or None to use add().
 
-        Only if `has_single_caller`.
+        Requires `has_single_caller`.
         """
         stream = self._streams.get((topic, partition))
         if self._active or now_s < self.not_before_s or self.fatal is not None or stream is None:
@@ -328,11 +327,11 @@ class ProducerCore:
         return request
 
     def on_identity(self, producer_id: int, epoch: int) -> None:
-        """Take the producer id that OpenProducer gave."""
+        """Set the producer id and epoch that OpenProducer returned."""
         self._identity = Identity(producer_id, epoch)
 
     def on_response(self, response: service_pb2.ProduceResponse, now_s: float, address: str) -> None:
-        """Take in the answer to the oldest request. Raises ValueError if it answers another."""
+        """Handle the response to the oldest request. Raises ValueError if it belongs to another."""
         if self._lone is not None:
             if self._lone_acknowledged(self._lone, response, now_s):
                 return
@@ -340,7 +339,7 @@ class ProducerCore:
         request = self.in_flight[0] if self.in_flight else None
         if request is None or response.correlation != request.correlation:
             raise ValueError(f"response {response.correlation} does not match the oldest request in flight")
-        results = response.results[:]  # a list: iterating over protobuf's container ends with an exception
+        results = response.results[:]  # copy to a list: iterating over protobuf's container is slow
         if len(results) != len(request.batches):
             raise ValueError(f"expected {len(request.batches)} results, got {len(results)}")
         self.in_flight.popleft()
@@ -361,30 +360,31 @@ class ProducerCore:
             self._retire_if_done(stream)
 
     def on_lost(self, error: QuorumlogError, now_s: float, *, accepted: bool = True) -> None:
-        """Take note that the connection is gone: requests in flight may or may not have been applied.
+        """Handle a lost connection. The requests in flight may or may not have been applied.
 
-        `accepted`: False if the node has refused the stream: then surely not.
+        If `accepted` is False, the node rejected the stream, so they were not applied.
         """
         self._adopt()
         if isinstance(error, errors.LogFailed):  # nothing will answer any more
             self.end(error)
             return
         requests, self.in_flight = self.in_flight, deque()
-        # A denial comes at the beginning, too: nothing on the stream was done.
+        # A denial also comes at the start of a stream, so nothing on it was applied.
         denied = isinstance(error, errors.PermissionDenied) or not accepted
         for number, request in enumerate(requests):
             for batch in request.batches:
                 stream = self._streams[batch.topic, batch.partition]
-                stranger = isinstance(error, errors.Unsupported)  # no node: another endpoint will know it
+                stranger = isinstance(error, errors.Unsupported)  # not a quorumlog node: try another endpoint
                 if denied or (number == 0 and isinstance(error, errors.InvalidRequest) and not stranger):
-                    stream.refused(batch, error)  # a request refused as a whole would be refused for ever
+                    # Retrying a request that was rejected as a whole cannot succeed.
+                    stream.refused(batch, error)
                 else:
                     stream.lost(batch)
                 self._retire_if_done(stream)
         self.on_failure(error, now_s)
 
     def on_failure(self, error: QuorumlogError, now_s: float) -> None:
-        """Take note of a failed attempt: keep its cause for the final error, pause before the next."""
+        """Record a failed attempt for the final error, and back off before the next one."""
         self._attempts.extend(error.attempts)
         self._failures += 1
         if self.on_retry is not None and self._active and error.retriable:
@@ -402,21 +402,21 @@ class ProducerCore:
             self._retire_if_done(stream)
 
     def end(self, error: QuorumlogError) -> None:
-        """Nothing can be sent any more."""
+        """Stop sending permanently because of `error`."""
         self._adopt()
         self.fatal = error
         self.in_flight.clear()
         self.fail_all(error)
 
     def fail_all(self, error: QuorumlogError) -> None:
-        """Fail everything that has not ended: the producer is closed without flushing, or fenced."""
+        """Fail all unfinished records, because the producer is fenced or closed without a flush."""
         self._adopt()
         for stream in list(self._active.values()):
             stream.fail_all(error)
             self._retire_if_done(stream)
 
     def take_undelivered(self) -> tuple[int, list[QuorumlogError]]:
-        """Return how many records failed unseen by any caller, and the first ten reasons; once."""
+        """Return and reset the number of failed records that no caller has seen, and up to ten causes."""
         failed, self._failed = self._failed, deque()
         more, self._failed_more = self._failed_more, 0
         untold = [batch for batch in failed if batch.told < batch.count]
@@ -424,9 +424,9 @@ class ProducerCore:
         return count, [batch.error for batch in untold[:10] if batch.error is not None]
 
     def next_event_s(self, now_s: float) -> float:
-        """Return when to look again though nothing arrives: a delivery deadline or the end of a pause.
+        """Return the time of the next timer: a delivery deadline or the end of a backoff.
 
-        A pause that is over is no event: until an answer comes there is nothing to do.
+        A backoff that has already ended does not count, because nothing can happen until a response arrives.
         """
         oldest = (stream.oldest for stream in self._active.values())
         deadlines = [batch.deadline_s for batch in oldest if batch is not None]
@@ -440,7 +440,7 @@ class ProducerCore:
         return [self._lingers_until_s(stream) for stream in self._active.values()]
 
     def _lingers_until_s(self, stream: PartitionStream) -> float:
-        """Return until when the next batch waits for more records."""
+        """Return the time until which the next batch waits for more records."""
         batch = stream.next_if_open
         if batch is None:
             return float("-inf")
@@ -459,7 +459,7 @@ class ProducerCore:
         return size
 
     def _lone_acknowledged(self, lone: Lone, response: service_pb2.ProduceResponse, now_s: float) -> bool:
-        """End the lone record if this response acknowledges it. False: nothing has changed."""
+        """Finish the fast-path record if this response acknowledges it. Otherwise return False."""
         results = response.results
         if response.correlation != self._next_correlation or len(results) != 1:
             return False
@@ -476,7 +476,7 @@ class ProducerCore:
         return True
 
     def _adopt(self) -> None:
-        """Make the lone record, if there is one, the batch in flight that next_request() would have sent."""
+        """Convert any fast-path record into the in-flight batch that next_request() would have sent."""
         if self._lone is None:
             return
         stream, (value, key, headers, timestamp_ms, size, began_s), sent_s, on_lone = self._lone
@@ -490,7 +490,7 @@ class ProducerCore:
         on_lone(batch)
 
     def _take_from(self, stream: PartitionStream, now_s: float) -> tuple[Batch, Pieces] | None:
-        """Return the next batch to send and its bytes; batches that cannot be encoded end on the way."""
+        """Return the next batch to send and its bytes, failing any batches that cannot be encoded."""
         while stream.ready and self._identified(stream):
             if self.options.linger_ms and now_s < self._lingers_until_s(stream):
                 return None
@@ -508,7 +508,7 @@ class ProducerCore:
         return None
 
     def _not_encoded(self, batch: Batch, cause: Exception) -> None:
-        """End a batch that was taken and not sent."""
+        """Fail a batch that was taken but could not be encoded."""
         stream = self._streams[batch.topic, batch.partition]
         stream.refused(batch, _encoding_failed(batch, cause))
         self._retire_if_done(stream)
@@ -575,7 +575,7 @@ def _encoding_failed(batch: Batch, cause: Exception) -> QuorumlogError:
 
 
 def _metadata(stream: PartitionStream, result: service_pb2.ProduceResult, policy: str) -> RecordMetadata:
-    """Return the position of a batch's first record."""
+    """Return the metadata of a batch's first record."""
     fields = (
         stream.topic,
         stream.partition,

@@ -1,4 +1,4 @@
-"""Deliveries: a producer returns them for records on their way; awaited, they give the final positions."""
+"""Delivery and BatchDelivery: the futures that a producer returns for submitted records."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from quorumlog.proto.token import NO_TOKEN
 
 log = logging.getLogger("quorumlog.client")
 
-# Called once for each record: with None and its position; or with the error, and metadata whose offset is -1.
+# Called once per record: with None and its metadata, or with the error and metadata whose offset is -1.
 OnDelivery: TypeAlias = Callable[[QuorumlogError | None, RecordMetadata], None]
 
 
@@ -40,14 +40,14 @@ class Undrained(Protocol):
         """Return the number of records for each topic."""
 
     def drain(self) -> None:
-        """Give each record its batch. Only on the loop `home`."""
+        """Move each record into its batch. Call this only on the loop `home`."""
 
 
 class Receipts:
     """The batches and positions of the records that an inbox accepted between two drains, by ticket.
 
-    Deliveries refer to it, and it to none of them: deliveries that their caller has dropped would otherwise
-    live until the drain, and cost a tenth of submit()'s time in garbage collection.
+    Deliveries refer to this object, but not the reverse. Otherwise, deliveries that their caller has dropped
+    would live until the drain, and add a tenth to submit()'s time in garbage collection.
     """
 
     __slots__ = ("batches", "inbox", "positions")
@@ -135,7 +135,7 @@ class BatchDelivery:
 
 
 def record_outcome(batch: Batch, position: int) -> RecordMetadata:
-    """Return the position of a record whose batch is done, or raise the batch's error."""
+    """Return the metadata of a record whose batch has finished, or raise the batch's error."""
     first = batch.first
     if first is None:
         _raise_error(batch, 1)
@@ -149,12 +149,12 @@ def _record_at(first: RecordMetadata, position: int) -> RecordMetadata:
 
 
 def _outcome(batch: Batch) -> BatchMetadata:
-    """Return the position of a batch that is done, or raise its error."""
+    """Return the metadata of a finished batch, or raise its error."""
     return batch.result or _raise_error(batch, batch.count)
 
 
 def _raise_error(batch: Batch, records: int) -> NoReturn:
-    """A caller who sees the error of these records need not see it from flush()."""
+    """Raise a batch's error, and mark these records as reported so that flush() does not raise it again."""
     assert batch.error is not None
     batch.told += records
     try:  # a copy: each caller adds a traceback of its own
@@ -181,7 +181,7 @@ def _check_home(home: object) -> asyncio.AbstractEventLoop:
 
 
 async def ended(batch: Batch) -> None:
-    """Wait until a batch is done, however it ends."""
+    """Wait until a batch is acknowledged or has failed."""
     if batch.done:
         return
     waiter = _check_home(batch.home).create_future()
@@ -196,7 +196,10 @@ async def ended(batch: Batch) -> None:
 def tell_when_done(
     on_delivery: OnDelivery, batch: Batch, position: int | None, thread: CallbackThread | None
 ) -> None:
-    """Call back for one record of a batch, or with None for all. A blocking producer passes its `thread`."""
+    """Register `on_delivery` for one record of a batch, or for all if `position` is None.
+
+    A blocking producer passes the `thread` that runs its callbacks.
+    """
     if not batch.listeners:
         batch.callbacks = thread
         tell = partial(_tell, batch)

@@ -1,4 +1,4 @@
-"""The end of a program that did not close its producers: a bounded flush, then a word on stderr.
+"""Flushes unclosed producers at exit, for a bounded time, and reports undelivered records on stderr.
 
 A program ends in two steps, and so there are two hooks. `threading` calls the first when the main thread has
 ended; executors still work then, which an embedded log needs for its disk. `atexit` calls the second when
@@ -22,16 +22,16 @@ from weakref import WeakSet
 
 from quorumlog.client.base.callback_thread import wait_at_exit
 
-# A loop that is blocked cannot even start the flush: beyond the time of the flush it is not waited for.
+# A blocked loop cannot even start the flush, so wait only this much longer than the flush may take.
 _MARGIN_S = 1.0
 
 
 class Unclosed(Protocol):
-    """A producer that is at work."""
+    """An open producer, as the exit hooks see it."""
 
     @property
     def _working_on(self) -> asyncio.AbstractEventLoop | None:
-        """The loop that it works on; None if it never did."""
+        """The producer's event loop, or None if it was never used."""
 
     @property
     def _exit_flush_s(self) -> float:
@@ -39,10 +39,10 @@ class Unclosed(Protocol):
 
     @property
     def _has_pending(self) -> bool:
-        """True while something that was accepted has not ended."""
+        """Whether any accepted record is unfinished."""
 
     def _leave(self) -> Coroutine[Any, Any, None]:
-        """Flush for a bounded time, then give up the rest."""
+        """Flush for a bounded time, then fail the remaining records."""
 
     def _say_unclosed(self) -> None:
         """Report, once, the undelivered records that no caller has heard of."""
@@ -59,7 +59,7 @@ def watch(producer: Unclosed) -> None:
 
 
 def forget(producer: Unclosed) -> None:
-    """It was closed."""
+    """Unregister a producer that was closed."""
     _unclosed.discard(producer)
 
 
@@ -70,7 +70,7 @@ def say(note: str) -> None:
 
 
 def warn_unclosed(thing: object) -> None:
-    """Warn as Python does of files and sockets: shown under -X dev, and by pytest."""
+    """Emit a ResourceWarning, as Python does for files. It is visible under -X dev and in pytest."""
     warnings.warn(f"unclosed {thing!r}", ResourceWarning, stacklevel=2, source=thing)
 
 
@@ -82,7 +82,7 @@ def _hook() -> None:
     atexit.register(_at_the_very_end)
     if hasattr(os, "register_at_fork"):  # not on Windows
         os.register_at_fork(after_in_child=_unclosed.clear)  # the parent's records are the parent's
-    # Private, but concurrent.futures itself uses it to come before the end of its threads.
+    # This is private, but concurrent.futures also uses it to run before its threads are joined.
     register = getattr(threading, "_register_atexit", None)
     if register is not None:
         with suppress(RuntimeError):  # the main thread has ended: the other hook will do

@@ -50,8 +50,8 @@ class _Blocked:
         self.ended.release()
 
 
-# Who gets the outcome, and the ticket; the topic; the fields of a CheckedRecord; its size and the topic's
-# partition count; when it was accepted; the caller's callback; and the caller's context, if it is traced.
+# An entry: the outcome's recipient and ticket; the topic; the fields of a CheckedRecord; its size and the
+# topic's partition count; when it was accepted; the caller's callback; and the caller's context, if traced.
 _Entry: TypeAlias = tuple[
     Receipts | _Blocked,
     int,
@@ -71,7 +71,7 @@ _FIELDS: Final = len(get_args(_Entry))
 
 
 class Inbox:
-    """Invariants:
+    """A queue of records from callers' threads to the event loop.
 
     - One list.extend() accepts a record, so an interrupted caller has either accepted it or not.
     - Callers change only the inbox's fields, never the producer's state.
@@ -83,7 +83,7 @@ class Inbox:
         self.home = thread.loop
         self._thread = thread
         self._producer = producer
-        # The entries' fields, in a row. Tuples that wait here would cost a quarter of submit()'s time in
+        # The entries' fields, flattened. Tuples waiting here would add a quarter to submit()'s time in
         # garbage collection.
         self._entries: list[Any] = []
         self._size = 0  # of the entries, as the buffer counts them; may be off by one record for each thread
@@ -171,7 +171,8 @@ class Inbox:
             self._size -= size  # of a caller that was interrupted before it appended
             return
         producer = self._producer
-        is_open = not producer._closed and producer._core.fatal is None  # it was, when the callers looked
+        # It was open when the callers checked.
+        is_open = not producer._closed and producer._core.fatal is None
         try:
             if len(entries) == _FIELDS and is_open and self._sent_now(cast("_Entry", entries)):
                 return
@@ -203,7 +204,8 @@ class Inbox:
         for entry in entries:
             who, ticket, topic, value, key, headers, partition, stamp, size, count, at, tell, context = entry
             try:
-                # A batch's first record may move the partitioner on, so only its later ones are followed.
+                # A batch's first record may advance the partitioner, so reuse the batch only after a later
+                # record.
                 if batch and position and topic == batch.topic and partition == named and tell is None:
                     position = add_to(batch, value, key, headers, stamp, size)
                 else:

@@ -16,11 +16,12 @@ from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.producer.batch import Batch
 from quorumlog.client.producer.stream import PartitionStream
 
-# Called once: with the record's position when it is acknowledged, or with its batch when it is adopted.
+# Called once: with the record's metadata when it is acknowledged, or with its batch when it is adopted.
 OnLone: TypeAlias = Callable[[RecordMetadata | Batch], None]
 
 # Value, key, headers, timestamp, size in the buffer, and when it was accepted.
 LoneRecord: TypeAlias = tuple[bytes | None, bytes | None, Headers, int, int, float]
 
-# Its stream, the record, when it was sent, and whom to tell. Plain tuples: one is made for each record.
+# Its stream, the record, its send time and its callback. These are plain tuples, because each record needs
+# one.
 Lone: TypeAlias = tuple[PartitionStream, LoneRecord, float, OnLone]

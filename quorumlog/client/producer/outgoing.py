@@ -1,4 +1,4 @@
-"""The steps before a record becomes bytes: the user's serializers, the trace that it belongs to."""
+"""Prepares records for sending: runs the user's serializers and adds tracing headers."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ class ProducerRecord(NamedTuple, Generic[K, V]):
 
 @dataclass(frozen=True, slots=True)
 class Preparation:
-    """Makes bytes of value and key, if there are serializers, and adds the trace's headers."""
+    """Serializes a record's value and key, and adds the tracing headers."""
 
     key_serializer: Callable[[Any], bytes] | None
     value_serializer: Callable[[Any], bytes] | None
     inject: Prepare | None
 
     def __call__(self, value: Any, key: Any, headers: HeadersArgument) -> tuple[Any, Any, HeadersArgument]:
-        """Return them as they are sent. A serializer's errors pass through."""
+        """Return the value, key and headers to send. A serializer's exceptions propagate."""
         if value is not None and self.value_serializer is not None:
             value = self.value_serializer(value)
         if key is not None and self.key_serializer is not None:
@@ -43,7 +43,7 @@ class Preparation:
 
 
 def serialized(values: Sequence[Any], serializer: Callable[[Any], bytes] | None) -> Sequence[Any]:
-    """Return plain values as they are sent. The serializer's errors pass through."""
+    """Serialize a list of values. The serializer's exceptions propagate."""
     return values if serializer is None else [serializer(value) for value in values]
 
 
@@ -52,7 +52,7 @@ def preparation(
     value_serializer: Callable[[Any], bytes] | None,
     inject: Prepare | None,
 ) -> Prepare | None:
-    """Return the preparation of each record; None if there is none: the fast path."""
+    """Return the function that prepares each record, or None if records need no preparation."""
     if key_serializer is None and value_serializer is None:
         return inject
     return Preparation(key_serializer, value_serializer, inject)

@@ -10,7 +10,7 @@ from quorumlog.proto.deadline import Deadline
 
 
 class PartitionChoice:
-    """One partitioner per topic: the user's, or ours, which keeps records without a key together."""
+    """Holds one partitioner per topic: the user's, or by default a StickyPartitioner."""
 
     def __init__(self, connection: Connection, given: Partitioner | None) -> None:
         self._connection = connection
@@ -29,7 +29,10 @@ class PartitionChoice:
             ) from error
 
     def choose(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int:
-        """Return the partition for a record that is accepted now; `partition`: the user's wish."""
+        """Return the partition for a record that is being accepted.
+
+        `partition` is the user's choice, if any.
+        """
         if partition is None:
             if count == 1 and self._given is None:
                 return 0
@@ -38,18 +41,18 @@ class PartitionChoice:
         return partition
 
     def foreseen(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int | None:
-        """Return the same before the record is accepted; None: it is only known then. For any thread."""
+        """Predict a record's partition before it is accepted, or return None. Any thread may call this."""
         if partition is None:
             return (self._partitioners.get(topic) or self._partitioner(topic)).foreseen(key, count)
         _check_partition(topic, partition, count)
         return partition
 
     def batch_opened(self, batch: Batch) -> None:
-        """Take note of a new batch."""
+        """Tell the topic's partitioner that a batch was opened."""
         (self._partitioners.get(batch.topic) or self._partitioner(batch.topic)).batch_opened(batch)
 
     def advance(self, topic: str) -> None:
-        """Take note that a record without a key has left without a batch."""
+        """Tell the topic's partitioner that a record without a key was sent on the fast path."""
         self._partitioner(topic).advance()
 
     def _partitioner(self, topic: str) -> StickyPartitioner | GivenPartitioner:

@@ -1,4 +1,4 @@
-"""Chooses the partition of a record. Kafka's hash, so that keys land where Kafka users expect them."""
+"""Partitioners. Keys are hashed as in Kafka, so they map to the same partitions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import TypeAlias
 from quorumlog.client.base.errors import UnknownPartition
 from quorumlog.client.producer.batch import Batch, State
 
-# Key (as bytes; None: none) and how many partitions the topic has, to the partition.
+# Maps a key (bytes or None) and the topic's partition count to a partition.
 Partitioner: TypeAlias = Callable[[bytes | None, int], int]
 
 _SEED = 0x9747B28C
@@ -38,7 +38,7 @@ def partition_of_key(key: bytes, partitions: int) -> int:
 
 
 class GivenPartitioner:
-    """The user's own choice."""
+    """Wraps the user's partitioner function."""
 
     def __init__(self, partitioner: Partitioner) -> None:
         self._partitioner = partitioner
@@ -59,16 +59,16 @@ class GivenPartitioner:
         return self.choose(key, partitions)
 
     def batch_opened(self, batch: Batch) -> None:
-        """Take note of a new batch."""
+        """Do nothing: the user's function is independent of batches."""
 
     def advance(self) -> None:
-        """Take note that a record without a key has left without a batch."""
+        """Do nothing: the user's function chooses every partition."""
 
 
 class StickyPartitioner:
-    """Sends records without a key to one partition until its batch leaves, then to the next.
+    """Sends records without a key to one partition until its batch is sent, then moves to the next.
 
-    One large batch costs less than many small ones, and over time all partitions get the same.
+    One large batch is cheaper than many small ones, and over time all partitions get an equal share.
     """
 
     def __init__(self, first: int = 0) -> None:
@@ -84,11 +84,11 @@ class StickyPartitioner:
         return self._current % partitions
 
     def foreseen(self, key: bytes | None, partitions: int) -> int | None:
-        """Return the partition of a key; None without a key: that is only known in its turn."""
+        """Return the partition of a key, or None without a key, where it depends on the current batch."""
         return None if key is None else partition_of_key(key, partitions)
 
     def batch_opened(self, batch: Batch) -> None:
-        """Take note of a new batch; the one before it, if it still gathers, was full."""
+        """Record a new batch. If the previous one is still unsent, it was full."""
         if self._batch is not None:
             self.advance()
         self._batch = batch

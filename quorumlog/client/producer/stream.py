@@ -33,7 +33,7 @@ MAX_SEQUENCE = 2**32 - 1
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A producer id and epoch, as the cluster gave them; id 0 does without idempotence."""
+    """A producer id and epoch, as assigned by the cluster. Id 0 disables idempotence."""
 
     producer_id: int
     epoch: int = 0
@@ -43,7 +43,7 @@ ANONYMOUS = Identity(0)
 
 
 class Repair(IntEnum):
-    """The repair to do once nothing is under way; the larger includes the smaller."""
+    """The repair to perform once nothing is in flight. A higher value includes the lower ones."""
 
     NONE = 0
     RENUMBER = 1
@@ -51,17 +51,17 @@ class Repair(IntEnum):
 
 
 class PartitionStream:
-    """Invariants:
+    """The batches for one partition, with their sequence numbers and retry state.
 
-    - The window holds at most WINDOW batches; sequences in it are contiguous and rise.
-    - `under_way` is the number of batches whose answer is awaited, also of those that were given up.
-    - While `draining` nothing is sent; it ends when `under_way` is 0.
-    - Batches end in the order in which they were added, as long as each ends well.
+    - The window holds at most WINDOW batches, whose sequences are contiguous and ascending.
+    - `under_way` counts the batches that await a response, including those that have expired.
+    - While `draining`, nothing is sent. It ends when `under_way` is 0.
+    - Batches finish in the order in which they were added, as long as none fails.
     """
 
     def __init__(self, topic: str, partition: int, *, idempotent: bool = True) -> None:
         self.topic = topic
-        # False: a batch is never sent again when it may have been applied, and only one is under way.
+        # False: a batch is never sent again when it may have been applied, and only one is in flight.
         self.idempotent = idempotent
         self.partition = partition
         self.open: Batch | None = None  # takes more records
@@ -77,7 +77,7 @@ class PartitionStream:
 
     @property
     def has_work(self) -> bool:
-        """True while any batch is not done."""
+        """Whether any batch is not done."""
         return bool(self.window or self.closed or self.open)
 
     @property
@@ -87,21 +87,21 @@ class PartitionStream:
         return batch or (self.closed[0] if self.closed else self.open)
 
     def close_open(self) -> None:
-        """Take no more records into the open batch."""
+        """Close the open batch to further records."""
         if self.open is not None:
             self.closed.append(self.open)
             self.open = None
 
     @property
     def ready(self) -> bool:
-        """True when take() would give a batch (under some identity)."""
+        """Whether take() would return a batch, once an identity is set."""
         if self.draining:
             return False
         if self.window and self._waiting() is not None:
             return True
         if self._repair or len(self.window) >= (WINDOW if self.idempotent else 1):
             return False
-        # A batch that still takes records leaves only when nothing is under way: that is the whole linger.
+        # An open batch is sent only when nothing is in flight. This is how records linger.
         return bool(self.closed) or (self.open is not None and self.under_way == 0)
 
     @property
@@ -110,14 +110,14 @@ class PartitionStream:
         return None if self.closed or self._waiting() is not None else self.open
 
     def renew_before_overflow(self) -> None:
-        """Let go of an identity whose sequences are about to run out."""
+        """Retire an identity whose sequence numbers are about to overflow."""
         batch = self.closed[0] if self.closed else self.open
         count = 0 if batch is None else batch.count
         if self.next_sequence + count > MAX_SEQUENCE and self.identity and not self.window:
             self._retire()
 
     def take(self) -> Batch:
-        """Return the next batch to send, numbered. Only when `ready` and an identity is set."""
+        """Return the next batch to send, with its sequence number. Requires `ready` and an identity."""
         assert not self.draining
         assert self.identity is not None
         batch = (self._waiting() if self.window else None) or self._admit()
@@ -126,21 +126,21 @@ class PartitionStream:
         return batch
 
     def acknowledged(self, batch: Batch, first: RecordMetadata) -> None:
-        """Take in the good answer to a batch: the position of its first record."""
+        """Handle a batch's acknowledgement. `first` is the metadata of its first record."""
         self.under_way -= 1
         if not batch.done:
             batch.finish(first, None)
         self._settle()
 
     def refused(self, batch: Batch, error: QuorumlogError) -> None:
-        """Take in a bad answer to a batch."""
+        """Handle a batch's rejection."""
         self.under_way -= 1
         if not batch.done:
             self._refused(batch, error)
         self._settle()
 
     def lost(self, batch: Batch) -> None:
-        """Take note that no answer to a batch will come."""
+        """Handle a batch whose response will never arrive."""
         self.under_way -= 1
         if not batch.done:
             self._lost(batch, errors.OutcomeUnknown("the connection was lost before a response arrived"))
@@ -166,7 +166,7 @@ class PartitionStream:
     # Internal.
 
     def _waiting(self) -> Batch | None:
-        """The first batch to be sent again; while a hole is to be repaired, only one before it."""
+        """Return the first batch to resend. While a sequence gap awaits repair, only one before the gap."""
         for batch in self.window:
             if batch.state is State.WAITING:
                 return batch if not self._repair or batch.sequence < self._hole_sequence else None
@@ -188,7 +188,7 @@ class PartitionStream:
 
     def _refused(self, batch: Batch, error: QuorumlogError) -> None:
         if isinstance(error, errors.OutOfSequence) and (self.draining or batch is not self.oldest):
-            self._again(batch)  # one before it did not make it: both go again, in order
+            self._again(batch)  # an earlier batch failed, so both are resent in order
         elif error.outcome_unknown:
             self._lost(batch, error)
         elif error.retriable:
@@ -213,7 +213,7 @@ class PartitionStream:
             self._fail(batch, error)
 
     def _misplaced(self, batch: Batch, error: QuorumlogError) -> None:
-        """The cluster has forgotten this producer: go on under a new id, with the batches surely not in."""
+        """Handle an expired producer id: resend the batches that were surely not applied under a new id."""
         if batch.ambiguous:
             self._fail(batch, _unknown(batch, error.message, error.attempts))
         else:
@@ -271,7 +271,7 @@ class PartitionStream:
         if repair is Repair.RESTART:
             for batch in [each for each in self.window if each.ambiguous and not each.done]:
                 batch.finish(None, _unknown(batch, "an earlier batch was lost", ()))
-        self.window = deque(batch for batch in self.window if not batch.done)  # all behind the hole
+        self.window = deque(batch for batch in self.window if not batch.done)  # all of them follow the gap
         if repair is Repair.RENUMBER and not any(batch.ambiguous for batch in self.window):
             self._number_from(self._hole_sequence)
         else:

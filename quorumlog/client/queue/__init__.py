@@ -1,4 +1,4 @@
-"""Queues: consumers that share topics record by record.
+"""Work queues, in which consumers share a topic's records one by one.
 
 queue.py      AsyncQueue: gives the user one job after the other, or calls a handler
 job.py        AsyncJob: a record, and what can become of it

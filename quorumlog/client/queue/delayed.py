@@ -1,4 +1,4 @@
-"""Jobs that came through the topic for delayed ones, as the user knows them."""
+"""Restores the original topic of delayed jobs, and checks the expiry of jobs."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from quorumlog.proto.delays import EXPIRES_HEADER, PREFIX, TOPIC_HEADER
 
 
 def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
-    """Return a record under the name of the topic that it was sent to."""
+    """Return a record with the topic that it was originally sent to."""
     if not record.topic.startswith(PREFIX):
         return record
     sent_to = next((value.decode() for name, value in record.headers if name == TOPIC_HEADER), record.topic)
@@ -18,10 +18,10 @@ def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
 
 
 def is_too_late(record: Record[Any, Any], stored_in: str, now_ms: int) -> bool:
-    """Return whether a job has expired at `now_ms`, the cluster's time. `stored_in`: its real topic.
+    """Return whether a job has expired at `now_ms`, in cluster time. `stored_in` is its actual topic.
 
-    The deadline of a delayed job is in the cluster's time. That of any other job is by the sender's clock,
-    like its timestamp, so the append time shows how far that clock was off.
+    A delayed job's deadline is in cluster time. Any other job's is by the sender's clock, like its timestamp,
+    so the append time shows that clock's offset.
     """
     if not stored_in.startswith(PREFIX):
         now_ms += record.timestamp_ms - record.append_time_ms

@@ -1,4 +1,4 @@
-"""AsyncJob: a record of a queue, and what can become of it."""
+"""AsyncJob: one record of a queue, which a worker acknowledges or rejects."""
 
 from __future__ import annotations
 
@@ -22,33 +22,33 @@ CallSoon: TypeAlias = Callable[[Callable[[], None]], None]  # has the event loop
 
 
 class Jobs(Protocol):
-    """The jobs of one consumer."""
+    """The operations that a job needs from the consumer that holds it."""
 
     @property
     def group_id(self) -> int:
-        """Of its queue."""
+        """The id of the queue's group."""
 
     @property
     def timeout_s(self) -> float:
         """The handler timeout of its queue."""
 
     def time_out(self, job: AsyncJob[Any, Any]) -> None:
-        """Have the leader told that a handler has taken too long."""
+        """Report that a job's handler has timed out."""
 
     async def settle(self, job: AsyncJob[Any, Any], failed: Failed | None) -> bool:
-        """Tell the leader what has become of a job."""
+        """Send a job's outcome to the leader, and wait for the commit."""
 
     def settle_later(self, job: AsyncJob[Any, Any]) -> None:
-        """Have the leader told that a job is done."""
+        """Acknowledge a job without waiting."""
 
     def settle_from_thread(self, job: AsyncJob[Any, Any], call_soon: CallSoon) -> None:
-        """As `settle_later`, from any thread."""
+        """Like `settle_later`, from any thread."""
 
     async def extend(self, jobs: list[AsyncJob[Any, Any]]) -> None:
-        """Begin the time of jobs again."""
+        """Restart the handler timeout of jobs."""
 
     def forget(self, job: AsyncJob[Any, Any]) -> None:
-        """The job is done, as everyone knows."""
+        """Drop a job whose outcome is already committed."""
 
 
 class AsyncJob(Surface, Generic[K, V]):
@@ -149,7 +149,7 @@ class AsyncJob(Surface, Generic[K, V]):
         await self._jobs.extend([self])
 
     def _ack_from_thread(self, call_soon: CallSoon) -> None:
-        """As ack_nowait(), in the thread of a blocking client's caller."""
+        """Like ack_nowait(), from the calling thread of a blocking client."""
         self._check()
         self._jobs.settle_from_thread(self, call_soon)
         self._is_settled = True
@@ -165,15 +165,15 @@ class AsyncJob(Surface, Generic[K, V]):
 
     @property
     def _left_s(self) -> float:
-        """Until the handler timeout is over; negative after that."""
+        """The seconds until the handler timeout; negative once it has passed."""
         return self._since_s + self._jobs.timeout_s - time.monotonic()
 
     def _time_out(self) -> None:
-        """Fail this attempt. The job may still be settled: what is done late is done."""
+        """Fail this attempt. A late acknowledgement still completes the job."""
         self._jobs.time_out(self)
 
     def _done(self) -> None:
-        """A transaction has acknowledged it."""
+        """Mark the job as acknowledged by a transaction."""
         self._is_settled = True
         self._jobs.forget(self)
 

@@ -29,11 +29,11 @@ log = logging.getLogger("quorumlog.client")
 pb = service_pb2
 
 WINDOW_MAX: Final = 1_000
-_READY_BYTES: Final = 16 << 20  # of jobs that wait for the user; one batch may come on top
+_READY_BYTES: Final = 16 << 20  # of prefetched jobs; one batch may exceed it
 _HEADER_BYTES: Final = 150  # of memory for a header, without its text
 _FETCHES_MAX: Final = 4  # in flight: each may bring a batch of the largest size
-_STALE_S: Final = 1.0  # a job that has waited here for so long could have been another consumer's
-_KEEP_S: Final = 5.0  # then it is given back
+_STALE_S: Final = 1.0  # a job that is prefetched for this long could have gone to another worker
+_KEEP_S: Final = 5.0  # after this long it is returned to the leader
 
 _AnyJob: TypeAlias = AsyncJob[Any, Any]
 _Key: TypeAlias = tuple[JobPlace, int]  # and the offset
@@ -41,13 +41,13 @@ _Key: TypeAlias = tuple[JobPlace, int]  # and the offset
 
 @dataclass(slots=True, eq=False)
 class _Held:
-    """A record that this consumer has."""
+    """A job that is assigned to this consumer."""
 
     topic: str
     attempt: int
     came_s: float
-    since_s: float  # when its time began
-    is_suspect: bool  # it was lost with a consumer, and may have killed it
+    since_s: float  # when its handler timeout started
+    is_suspect: bool  # its previous consumer died, possibly because of it
     is_taken: bool = False  # by the user
     is_settled: bool = False  # which may not be committed yet
 
@@ -71,7 +71,7 @@ class QueueJobs:
         wake: Callable[[], None],
         stream: MemberStream,
     ) -> None:
-        """`least`: how many records to have at least. `wake`: there may be something for the user."""
+        """`least` is the minimum prefetch window. `wake` is called when a job may be ready."""
         self.outcomes = Outcomes(stream.say, connection.options.request_timeout_ms / 1000)
         self._reader = JobReader(connection)
         self._tracing = connection.tracing
@@ -84,7 +84,7 @@ class QueueJobs:
         self._ready: deque[_AnyJob] = deque()
         self._ready_bytes = 0
         self._acknowledged: deque[_AnyJob] = deque()  # in other threads; the loop has yet to take them
-        self._room = asyncio.Event()  # set when the user has made room in `_ready`
+        self._room = asyncio.Event()  # set when the user has freed space in `_ready`
         self._fetches = asyncio.Semaphore(_FETCHES_MAX)
         self.timeout_s = float("inf")  # see Jobs
         self._settled = 0  # since the window was changed
@@ -96,13 +96,12 @@ class QueueJobs:
 
     @property
     def group_id(self) -> int:
-        """See Jobs."""
         return self._stream.group_id
 
     # For the user.
 
     async def prepare(self) -> None:
-        """Tell the leader how many records to give, and that the time of those that wait begins now."""
+        """Send the prefetch window to the leader, and restart the timeouts of the waiting jobs."""
         with suppress(QuorumlogError):  # the next stream begins with it
             if not self.is_prepared:
                 self._asked = self._window
@@ -113,7 +112,7 @@ class QueueJobs:
 
     @property
     def is_prepared(self) -> bool:
-        """Does the leader know how many records to give?"""
+        """Whether the leader knows the current prefetch window."""
         return self._asked == self._window
 
     def take(self) -> _AnyJob | None:
@@ -131,7 +130,7 @@ class QueueJobs:
                 self._room.set()
             held = self._held_of(job)
             if held is None or held.is_taken or held.attempt != job.attempt:
-                continue  # it is another's by now, or was given again since
+                continue  # it was revoked or redelivered meanwhile
             if is_too_late(job.record, held.topic, self._cluster_time_ms()):
                 self._give_up(job._place, job.record.offset, Failed(job.attempt, None, "", expired=True))
             else:
@@ -144,7 +143,10 @@ class QueueJobs:
         return None
 
     def take_from_thread(self) -> _AnyJob | None:
-        """Return the next job if nothing about it needs the loop; None: call take() there."""
+        """Return the next job if that needs no work on the event loop.
+
+        After None, call take() on the loop.
+        """
         try:
             job = self._ready[0]
         except IndexError:
@@ -167,7 +169,10 @@ class QueueJobs:
         return job
 
     async def announce(self, job: _AnyJob) -> None:
-        """Tell the leader of a suspect from take() before the user gets it. If cancelled, put it back."""
+        """Tell the leader that work on a suspect job begins, before the user gets it.
+
+        If cancelled, put it back.
+        """
         held = self._held_of(job)
         if held is None or not held.is_suspect:
             return
@@ -182,7 +187,7 @@ class QueueJobs:
             raise
 
     async def settle(self, job: _AnyJob, failed: Failed | None) -> bool:
-        """Tell the leader what has become of a job. Raises OutcomeUnknown."""
+        """Send a job's outcome to the leader, and wait for the commit. Raises OutcomeUnknown."""
         self._take_from_user(job)
         try:
             with (
@@ -197,12 +202,12 @@ class QueueJobs:
                 self.forget(job)  # else the next attempt is here already
 
     def settle_later(self, job: _AnyJob) -> None:
-        """Have the leader told that a job is done."""
+        """Acknowledge a job without waiting."""
         self._take_from_user(job)
         self._tell_done(job)
 
     def settle_from_thread(self, job: _AnyJob, call_soon: CallSoon) -> None:
-        """See Jobs. Only the first of several wakes the loop."""
+        """Acknowledge a job from any thread. Only the first of several calls wakes the loop."""
         self._take_from_user(job)
         is_first = not self._acknowledged
         self._acknowledged.append(job)
@@ -218,24 +223,23 @@ class QueueJobs:
         self.outcomes.add(*key).add_done_callback(lambda _: self._held.pop(key, None))
 
     def time_out(self, job: _AnyJob) -> None:
-        """See Jobs."""
         held = self._held_of(job)
         if held is not None and held.attempt == job.attempt:  # else the leader was faster
             reason = f"the handler timed out after {self.timeout_s:g} s"
             self._give_up(job._place, job.record.offset, Failed(job.attempt, None, reason))
 
     async def wind_down(self) -> None:
-        """Ask for no more records, and give back those that the user does not have."""
+        """Stop prefetching, and return the jobs that the user has not taken."""
         self._least = self._window = 0
         await self.prepare()
         await self._return(self._not_taken)
 
     def forget(self, job: _AnyJob) -> None:
-        """The job is done, as everyone knows."""
+        """Drop a job whose outcome is already committed."""
         self._held.pop((job._place, job.record.offset), None)
 
     async def extend(self, jobs: Iterable[_AnyJob]) -> None:
-        """Begin the time of jobs again; if there is no stream now, the next one does."""
+        """Restart the handler timeout of jobs. If the stream is down, the next one does it."""
         await self._extend([(job._place, job.record.offset) for job in jobs])
 
     async def _extend(self, keys: Sequence[_Key]) -> None:
@@ -247,22 +251,21 @@ class QueueJobs:
 
     @property
     def with_user(self) -> list[_Key]:
-        """The records that the user has, and has not settled."""
+        """The jobs that the user has taken but not settled."""
         return [key for key, held in self._held.items() if held.is_taken and not held.is_settled]
 
     @property
     def has_more(self) -> bool:
-        """Are there records that the user has not taken, perhaps not fetched yet?"""
+        """Whether there are assigned jobs that the user has not taken, fetched or not."""
         return not all(held.is_taken for held in self._held.values())
 
     def attempt(self, place: JobPlace, offset: int) -> int:
-        """Return the number of the attempt at a record that it has."""
+        """Return the attempt number of an assigned job."""
         return self._held[place, offset].attempt
 
     # For the membership.
 
     def say_held(self, join: service_pb2.MemberJoin) -> None:
-        """See Holdings."""
         join.want = self._asked = self._window
         join.announces = True
         join.jobs.extend(self._ranges(self._held).ranges)
@@ -270,7 +273,6 @@ class QueueJobs:
     async def follow(
         self, message: service_pb2.GroupMessage, begin: Callable[[Coroutine[Any, Any, None]], object]
     ) -> None:
-        """See Holdings."""
         kind = message.WhichOneof("message")
         if kind == "jobs":
             self.timeout_s = message.jobs.timeout_ms / 1000
@@ -283,7 +285,7 @@ class QueueJobs:
                     self._held[place, offset] = _Held(given.topic, given.attempt, now_s, now_s, given.suspect)
                 if self._least:
                     begin(self._fetch(place, given, message.jobs.token))
-                else:  # they were on their way when it asked for no more
+                else:  # they were in flight when prefetching stopped
                     begin(self._return([(place, given.first + each) for each in range(given.count)]))
             for answer in message.jobs.settled:
                 self.outcomes.answered(answer)
@@ -293,7 +295,7 @@ class QueueJobs:
             self.outcomes.answered(message.settled)
 
     async def beat(self) -> None:
-        """See Holdings: one job that takes long holds up no others."""
+        """Return jobs that have waited too long, so that one slow job does not block others."""
         self._collect()  # if an interrupted thread did not wake the loop
         late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
         late = [key for key in self._not_taken if self._held[key].came_s < late_s]
@@ -303,27 +305,24 @@ class QueueJobs:
             await self._return(late)
 
     def disconnected(self) -> None:
-        """See Holdings."""
         self.outcomes.disconnected()
 
     async def say_last(self, leave: service_pb2.MemberLeave) -> None:
-        """See Holdings. The leader gives others what is not settled then, and counts no failure."""
+        """Flush the outcomes and leave. Unsettled jobs are redelivered without counting as failed."""
         self._collect()
         await self.outcomes.flush()
 
     def stop(self) -> None:
-        """See Holdings. What the user has done still counts."""
+        """Stop delivering jobs. Outcomes of jobs that the user has taken are still reported."""
         self._ready.clear()
         self._ready_bytes = 0
         self._room.set()
 
     async def lose(self) -> None:
-        """See Holdings."""
         self._held.clear()
         self.stop()
 
     def end(self) -> None:
-        """See Holdings."""
         self.outcomes.end()
 
     # Internal.
@@ -348,7 +347,7 @@ class QueueJobs:
             held.is_settled = True
 
     async def _fetch(self, place: JobPlace, given: service_pb2.JobRange, token: bytes) -> None:
-        """Have the records of a range ready for the user."""
+        """Fetch the records of an assigned range, and make them ready for the user."""
         offset, end = given.first, given.first + given.count
         try:
             while offset < end:
@@ -359,7 +358,7 @@ class QueueJobs:
                 else:
                     async with self._fetches:
                         offset = await self._read_or_fetch(place, given, offset, token)
-        except errors.MissingExtra:  # others may have it; the user hears of it with the next call
+        except errors.MissingExtra:  # other workers may have the codec; the next call raises this
             self._least = self._window = 0
             await self.prepare()
             await self._return([(place, each) for each in range(offset, end)])
@@ -375,7 +374,7 @@ class QueueJobs:
     async def _read_or_fetch(
         self, place: JobPlace, given: service_pb2.JobRange, offset: int, token: bytes
     ) -> int:
-        """Wait for buffer space, and read or fetch the batch at an offset. Return the offset to go on at."""
+        """Wait for buffer space, then read or fetch the batch at an offset. Return the next offset."""
         while self._ready_bytes >= _READY_BYTES:
             self._room.clear()
             await self._room.wait()
@@ -388,7 +387,7 @@ class QueueJobs:
         return following
 
     async def _read(self, place: JobPlace, given: service_pb2.JobRange, offset: int) -> int | None:
-        """Make one batch's jobs ready, and return the next offset; None: there is no room, or no batch."""
+        """Make one batch's jobs ready and return the next offset, or None without buffer space or a batch."""
         found = self._reader.read(given, offset) if self._ready_bytes < _READY_BYTES else None
         if found is None:
             return None
@@ -415,7 +414,7 @@ class QueueJobs:
             self._room.set()
 
     def _skip(self, place: JobPlace, offsets: Iterable[int]) -> None:
-        """Settle records that were deleted since the leader gave them out."""
+        """Acknowledge jobs whose records were deleted after the leader assigned them."""
         for offset in offsets:
             self.outcomes.add(place, offset)
             self._held.pop((place, offset), None)
@@ -434,12 +433,12 @@ class QueueJobs:
         self._ready_bytes += job._memory_bytes
 
     def _give_up(self, place: JobPlace, offset: int, failed: Failed) -> None:
-        """Settle a record that the user does not."""
+        """Settle a job without delivering it to the user."""
         self.outcomes.add(place, offset, failed)
         self._held.pop((place, offset), None)
 
     async def _return(self, keys: Sequence[_Key]) -> None:
-        """Give back those records that the user has not taken: others may do them."""
+        """Return jobs that the user has not taken to the leader, for other workers."""
         returned = []
         for key in keys:
             if (held := self._held.get(key)) is not None and not held.is_taken:
@@ -452,7 +451,7 @@ class QueueJobs:
             await self._stream.say(pb.MemberMessage(give_back=ranges))
 
     def _lose(self, ranges: Iterable[service_pb2.JobRange]) -> None:
-        """Drop what is another's by now, unless the user works on it: what is done is done."""
+        """Drop jobs that the leader has reassigned, except those in progress, which may still complete."""
         for each in ranges:
             place = JobPlace(each.topic_id, each.partition, each.granted_at)
             for offset in range(each.first, each.first + each.count):
@@ -486,7 +485,7 @@ def _memory_bytes(record: Record) -> int:
 
 
 def _named(failed: Failed | None) -> str:
-    """Return the name of the method that settles a job so."""
+    """Return the name of the AsyncJob method for this outcome."""
     if failed is None:
         return "ack"
     return "term" if failed.final else "nack"

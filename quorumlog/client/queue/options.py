@@ -1,4 +1,4 @@
-"""QueueOptions: how a consumer takes part in a queue."""
+"""QueueOptions: the options of a queue worker."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.starts import Start, parse_start
 from quorumlog.proto import entry_pb2, service_pb2
 
-_LOOK_MS: Final = 1_000  # whether jobs wait too long for the user
-CONCURRENCY_MAX: Final = 500  # half of what a consumer can have in hand
+_LOOK_MS: Final = 1_000  # between two checks for prefetched jobs that have waited too long
+CONCURRENCY_MAX: Final = 500  # half of the jobs that a consumer may have in flight
 
 
 @dataclass(frozen=True, slots=True)
 class QueueOptions:
-    """See AsyncClient.queue(). Raises UnknownOption."""
+    """The options of AsyncClient.queue(). Raises UnknownOption."""
 
     group: str
     topics: Sequence[TopicChoice]
@@ -50,7 +50,7 @@ class QueueOptions:
 
     @property
     def in_group(self) -> GroupOptions:
-        """How it is a member."""
+        """The options for the worker's group membership."""
         return GroupOptions(
             self.group,
             self.topics,
@@ -60,7 +60,7 @@ class QueueOptions:
 
     @property
     def join(self) -> service_pb2.MemberJoin:
-        """The queue as this consumer would make it."""
+        """The join request, with the queue's settings in case this worker creates it."""
         settings = start_settings(parse_start(self.start))
         settings.max_attempts = self.max_attempts or 0
         return service_pb2.MemberJoin(

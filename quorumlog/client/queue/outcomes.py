@@ -18,7 +18,7 @@ from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.link import refusal
 from quorumlog.proto import service_pb2
 
-_AGAIN_S: Final = 0.2  # after a failure that may pass
+_AGAIN_S: Final = 0.2  # the delay after a transient failure
 _TOGETHER_MAX: Final = 1_000
 
 pb = service_pb2
@@ -44,7 +44,7 @@ class Failed(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class _Message:
-    """Outcomes that go together. The result is the places that were moved since."""
+    """A batch of outcomes. Its result lists the partitions whose offsets were reset meanwhile."""
 
     done: dict[JobPlace, set[int]] = field(default_factory=dict)
     failed: dict[JobPlace, dict[int, Failed]] = field(default_factory=dict)
@@ -62,7 +62,7 @@ class _Message:
         return list(dict.fromkeys((*self.done, *self.failed, *self.begun)))
 
     def to_wire(self, number: int) -> service_pb2.MemberMessage:
-        """Return it as the leader reads it."""
+        """Convert it to a protobuf message."""
         settle = pb.MemberSettle(number=number, hand_out=self.hand_out)
         for place in self.places():
             jobs = settle.jobs.add(**place._asdict(), begun=sorted(self.begun.get(place, ())))
@@ -81,7 +81,7 @@ class Outcomes:
     def __init__(
         self, say: Callable[[service_pb2.MemberMessage], Awaitable[None]], patience_s: float
     ) -> None:
-        """`say` raises Unavailable while there is no stream. `patience_s`: until an outcome is unknown."""
+        """`say` sends a message, or raises Unavailable. After `patience_s`, an outcome counts as unknown."""
         self._say = say
         self._patience_s = patience_s
         self._is_over = False
@@ -92,16 +92,16 @@ class Outcomes:
         self._task: asyncio.Task[None] | None = None
 
     async def tell(self, place: JobPlace, offset: int, failed: Failed | None = None) -> bool:
-        """Return True once it is committed; False: the queue was moved, and the record comes again.
+        """Report an outcome and wait for its commit. Raises OutcomeUnknown.
 
-        Raises OutcomeUnknown.
+        Returns False if the queue's offsets were reset, in which case the job is redelivered.
         """
         return place not in await asyncio.shield(self.add(place, offset, failed))
 
     def add(
         self, place: JobPlace, offset: int, failed: Failed | None = None
     ) -> asyncio.Future[frozenset[JobPlace]]:
-        """Have the leader told; `failed`: the job is not done."""
+        """Queue an outcome without waiting. `failed` is set if the job was rejected."""
         gathered = self._gather()
         if failed is None:
             gathered.done.setdefault(place, set()).add(offset)
@@ -110,41 +110,41 @@ class Outcomes:
         return gathered.answered
 
     async def announce(self, place: JobPlace, offset: int) -> None:
-        """Return once the leader knows that work on a job begins. Raises OutcomeUnknown."""
+        """Tell the leader that work on a job begins, and wait for its response. Raises OutcomeUnknown."""
         gathered = self._gather()
         gathered.begun.setdefault(place, set()).add(offset)
         await asyncio.shield(gathered.answered)
 
     def ask_for_jobs(self) -> asyncio.Future[frozenset[JobPlace]]:
-        """Return what is done once a working leader has sent all jobs that are ready for this consumer."""
+        """Return a future that completes once the leader has sent all jobs ready for this consumer."""
         gathered = self._gather()
         gathered.hand_out = True
         return gathered.answered
 
     async def flush(self) -> None:
-        """Return when everything is told."""
+        """Wait until all queued outcomes are reported."""
         while self._task is not None:
             await asyncio.wait([self._task])
 
     def answered(self, answer: service_pb2.MemberSettled) -> None:
-        """Take the leader's answer."""
+        """Handle the leader's response."""
         if self._heard is not None and not self._heard.done() and answer.number == self._number:
             self._heard.set_result(answer)
 
     def disconnected(self) -> None:
-        """The stream has ended: no answer comes any more."""
+        """Handle the end of the stream: the pending response will not arrive."""
         if self._heard is not None and not self._heard.done():
             self._heard.set_exception(errors.Unavailable("the connection to the leader was lost"))
             self._heard.exception()  # it may be that nothing was sent yet
 
     def end(self) -> None:
-        """Tell nothing more: there is no stream, and none follows."""
+        """Stop reporting, because no further stream will be opened."""
         self._is_over = True
         if self._task is not None:
             self._task.cancel()
 
     def _gather(self) -> _Message:
-        """Return the message that is sent next, for one more item."""
+        """Return the message to which the next outcome is added."""
         if self._is_over:
             message = _Message()
             _leave_unknown(message)
@@ -161,17 +161,18 @@ class Outcomes:
         self._task.add_done_callback(self._ended)
 
     async def _send(self) -> None:
-        """Send until nothing is left."""
+        """Send messages until none is left."""
         while (message := self._gathered) is not None:
             size = 0
-            while size < message.size <= _TOGETHER_MAX:  # handlers that go on together end together
+            # Handlers that resume together tend to finish together.
+            while size < message.size <= _TOGETHER_MAX:
                 size = message.size
                 await asyncio.sleep(0)
             self._gathered, self._sent = None, message
             await self._deliver(message)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """Let no one wait for ever. The task may have been cancelled before it began."""
+        """Make sure that no caller waits forever, even if the task was cancelled before it began."""
         self._task = None
         if not task.cancelled() and self._gathered is not None:  # it came after the last look
             self._begin()
@@ -182,7 +183,7 @@ class Outcomes:
                 _leave_unknown(message)
 
     async def _deliver(self, message: _Message) -> None:
-        """Send a message until it is answered for good."""
+        """Send a message, retrying until there is a final response."""
         places = message.places()
         while True:
             self._number += 1
@@ -210,11 +211,11 @@ class Outcomes:
 def _leave_unknown(message: _Message, why: str = "the queue was closed") -> None:
     problem = f"could not report the job's outcome to the leader ({why}); the job may be redelivered"
     message.answered.set_exception(errors.OutcomeUnknown(problem))
-    message.answered.exception()  # it may be that no one waits
+    message.answered.exception()  # mark it retrieved: nobody may be waiting
 
 
 def _runs(offsets: Sequence[int]) -> list[int]:
-    """Return ascending offsets as lengths: how many are there, how many are not, how many are there, ..."""
+    """Run-length encode ascending offsets as alternating counts of present and absent ones."""
     lengths: list[int] = []
     end = offsets[0]
     for _, group in groupby(enumerate(offsets), lambda each: each[1] - each[0]):

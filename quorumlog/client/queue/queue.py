@@ -1,4 +1,4 @@
-"""AsyncQueue: one job after the other, or a handler for each."""
+"""AsyncQueue: the public queue worker, which iterates over jobs or calls a handler for each."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ class AsyncQueue(Surface, Generic[K, V]):
         return job
 
     def _ready_job(self) -> AsyncJob[K, V] | None:
-        """Return the next job in the thread of a blocking client's caller; None: next_job() has to decide."""
+        """Return a ready job in a blocking client's calling thread. After None, call next_job()."""
         membership = self._membership
         if membership is None or self._is_closed or self._tracing is not None:
             return None
@@ -147,7 +147,7 @@ class AsyncQueue(Surface, Generic[K, V]):
                     return None
 
     async def _is_idle(self, jobs: QueueJobs) -> bool:
-        """Have the leader confirm that there is no job: none comes during a failover or an outage either."""
+        """Ask the leader to confirm that there is no job, since a failover or outage also looks idle."""
         answered, changed = jobs.outcomes.ask_for_jobs(), asyncio.ensure_future(self._changed.wait())
         either: list[asyncio.Future[Any]] = [answered, changed]
         try:
@@ -207,7 +207,7 @@ class AsyncQueue(Surface, Generic[K, V]):
     # Internal.
 
     async def _run(self, handler: Callable[[AsyncJob[K, V]], Any]) -> BaseException | None:
-        """As run(), but return a SystemExit: raised on a loop that clients share, it would end that loop."""
+        """Like run(), but return a SystemExit instead of raising it, which would stop the shared loop."""
         function("handler", handler)
         self._check_open()
         try:
@@ -217,19 +217,19 @@ class AsyncQueue(Surface, Generic[K, V]):
                 await self._end()
 
     def _ends_iteration(self, error: QuorumlogError) -> bool:
-        """Is this error only the result of close()?"""
+        """Return whether this error is merely the result of close()."""
         return self._is_close_called and isinstance(error, errors.ClientClosed)
 
     @property
     def _process(self) -> Process | None:
-        """What makes a span of each call of a handler; None: nothing does."""
+        """The function that creates a span for each handler call, or None without tracing."""
         tracing, group = self._tracing, self._options.group
         if tracing is None:
             return None
         return lambda job: tracing.process([job.record], group, attempt=job.attempt)
 
     async def _end(self) -> None:
-        """Leave, whatever is under way."""
+        """Leave the group, regardless of jobs in flight."""
         self._is_closed, self._is_in_block = True, False
         self._changed.set()
         self._connection.consumers.discard(self)

@@ -13,7 +13,7 @@ from quorumlog.client.consumer.cursor import check_arrived, unreadable
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, ParsedBatch, readable_encodings
 
-_FETCH_BYTES: Final = 64 * 1024  # a node gives whole batches, and what follows may be for others
+_FETCH_BYTES: Final = 64 * 1024  # a node returns whole batches, and later ones may be for other workers
 _KEPT_BYTES: Final = 24 << 20  # of memory; the response that is being read is kept whatever its size
 _KEPT_RESPONSES: Final = 256  # they are searched one by one
 _BATCH_BYTES: Final = 400  # of memory for a batch in a response, without its body
@@ -25,7 +25,7 @@ class _Response:
     """Consecutive batches of one partition. Only the batch that was read last is kept decompressed."""
 
     def __init__(self, given: service_pb2.JobRange, response: service_pb2.FetchResponse, offset: int) -> None:
-        """`offset`: the one that was asked for; a gap may follow it."""
+        """`offset` is the requested offset, which may be followed by a gap."""
         self.place = given.topic, given.topic_id, given.partition
         self._batches = response.batches
         self._ends = [each.base_offset + each.header.span for each in self._batches]
@@ -35,7 +35,7 @@ class _Response:
 
     @property
     def memory_bytes(self) -> int:
-        """About how much memory it holds."""
+        """The approximate memory use, in bytes."""
         return self._stored_bytes + (self._parsed[1].memory_bytes if self._parsed is not None else 0)
 
     def read(self, first: int, end: int) -> tuple[list[Record], int]:
@@ -72,9 +72,9 @@ class JobReader:
         self._memory_bytes = 0  # of them
 
     def read(self, given: service_pb2.JobRange, offset: int) -> tuple[list[Record], int] | None:
-        """Return a range's records in the batch at an offset, and the next offset; None: fetch() first.
+        """Return a range's records in the cached batch at an offset, and the next offset.
 
-        Deleted records are left out. Raises QuorumlogError.
+        Returns None if the batch must be fetched first. Deleted records are omitted. Raises QuorumlogError.
         """
         response = next(self._having(given, offset), None)
         if response is None:

@@ -1,4 +1,4 @@
-"""The settings that queue() names, applied to a group that exists already."""
+"""Applies the arguments of queue() to a group that already exists."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ pb = service_pb2
 
 
 async def apply_settings(connection: Connection, options: QueueOptions) -> bool:
-    """Set what the group has never set, and warn of what stays different. False: there is no such group.
+    """Apply the settings that the group has never set, and warn about any that differ.
 
-    Raises UnknownTopic for the dead letters, Unavailable.
+    Returns False if the group does not exist. Raises UnknownTopic for the dead-letter topic, Unavailable.
     """
     wanted = options.join.settings
     if not wanted.ByteSize() and options.dead_letters is None:
@@ -41,7 +41,7 @@ async def apply_settings(connection: Connection, options: QueueOptions) -> bool:
     if options.dead_letters and not group.settings.dead_letters:
         change.dead_letters = options.dead_letters
     if change.settings != group.settings or change.dead_letters:
-        with suppress(errors.PermissionDenied):  # it takes the admin role
+        with suppress(errors.PermissionDenied):  # this needs the admin role
             connection.saw((await connection.call(change, write=True)).token)
             group.settings.CopyFrom(change.settings)
             group.dead_letters = change.dead_letters or group.dead_letters
@@ -50,7 +50,7 @@ async def apply_settings(connection: Connection, options: QueueOptions) -> bool:
 
 
 def _has_begun(group: service_pb2.DescribeGroupResponse) -> bool:
-    """Has a worker joined? From then on `start` is history, as it is for any group."""
+    """Return whether a worker has ever joined, after which `start` no longer applies."""
     return bool(group.members or group.partitions)
 
 

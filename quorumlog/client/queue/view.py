@@ -39,7 +39,7 @@ class QueueView:
         self._reader = JobReader(connection)
 
     async def peek(self, which: QueuePart, count: int) -> list[QueuedRecord]:
-        """Return the first records of a kind. Raises UnknownOption, UnknownGroup, InvalidRequest."""
+        """Return the first `count` jobs of a kind. Raises UnknownOption, UnknownGroup, InvalidRequest."""
         if which not in get_args(QueuePart):
             expected = ", ".join(get_args(QueuePart))
             raise errors.UnknownOption(f"which: expected one of {expected}, got {which!r}")
@@ -84,7 +84,7 @@ class QueueView:
 def _chosen(
     partitions: Iterable[service_pb2.QueuePartition], which: QueuePart
 ) -> Iterator[tuple[str, int, service_pb2.QueuedRecord]]:
-    """Yield topic, partition and record of what was asked for."""
+    """Yield the topic, partition and record of each job of the requested kind."""
     for each in partitions:
         is_lane = each.topic.startswith(PREFIX) and each.partition != READY
         for record in each.records:

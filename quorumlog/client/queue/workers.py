@@ -29,16 +29,16 @@ _AnyJob: TypeAlias = AsyncJob[Any, Any]
 _Handler: TypeAlias = Callable[[_AnyJob], Any]
 Process: TypeAlias = "Callable[[_AnyJob], ProcessSpan]"
 
-_LOOK_S: Final = 0.25  # for handlers that are overdue: a timer for each job would cost throughput
+_LOOK_S: Final = 0.25  # between two checks for overdue handlers; a timer per job would cost throughput
 _CLEAN_UP_S: Final = 5.0  # for cancelled handlers, when run() ends
-HUNG_MAX: Final = 1_000  # handlers that are left behind; each may hold a thread
+HUNG_MAX: Final = 1_000  # abandoned handlers, each of which may hold a thread
 
 _works_for: Final = contextvars.ContextVar[object]("quorumlog_works_for", default=None)
 
 
 @dataclass(slots=True, eq=False)
 class _Slot:
-    """What one task does."""
+    """The state of one worker task."""
 
     thread: HandlerThread = field(default_factory=HandlerThread)
     job: _AnyJob | None = None  # from the call of its handler until it is settled
@@ -59,9 +59,9 @@ class Workers:
         count: int,
         process: Process | None = None,
     ) -> None:
-        """`next_job` returns None when nothing has come for long. `close`: the queue's.
+        """`next_job` returns None after the idle timeout. `close` closes the queue.
 
-        `process` makes the span of a job.
+        `process` creates the span of a job.
         """
         self._next_job = next_job
         self._close = close
@@ -72,9 +72,10 @@ class Workers:
         self._exit: BaseException | None = None
 
     async def run(self, handler: _Handler) -> BaseException | None:
-        """Work until nothing comes while no handler runs, or until stop(). Raises what `next_job` raises.
+        """Process jobs until stop(), or until the queue is idle and no handler runs.
 
-        Return what a handler has raised to end the program, such as SystemExit.
+        Returns the exception with which a handler tried to exit, such as SystemExit. Raises whatever
+        `next_job` raises.
         """
         ended = asyncio.get_running_loop().create_future()
         slots = self._runs[ended] = dict(self._new_slot(handler) for _ in range(self._count))
@@ -95,7 +96,10 @@ class Workers:
         return self._exit
 
     async def stop(self) -> bool:
-        """Begin no more jobs. Return True when the last handler has ended; False, at once, to a handler."""
+        """Stop starting jobs, wait for the running handlers, and return True.
+
+        In a handler, return False at once.
+        """
         self._is_stopping = True
         if _works_for.get() is self:
             return False
@@ -108,7 +112,7 @@ class Workers:
         return asyncio.create_task(self._work(handler, slot)), slot
 
     def _replace_overdue(self, handler: _Handler, slots: _Slots, replaced: _Slots) -> None:
-        """Fail the jobs whose time is up, and move their slots to `replaced`. Raises QuorumlogError."""
+        """Fail the jobs that have timed out, and move their slots to `replaced`. Raises QuorumlogError."""
         for task, slot in list(slots.items()):
             if slot.job is None or slot.job.is_settled or slot.job._left_s > 0:
                 continue
@@ -147,7 +151,7 @@ class Workers:
             slot.thread.stop(slot.job._left_s if slot.job is not None and slot.is_in_thread else 0.0)
 
     async def _do(self, handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException | None:
-        """Call the handler, and settle the job unless it has. Return what the handler has raised."""
+        """Call the handler, settle the job unless the handler did, and return the handler's exception."""
         raised = await _call(handler, job, slot)
         if being_cancelled() and (raised is not None or slot.is_replaced):
             raise asyncio.CancelledError
@@ -165,7 +169,7 @@ class Workers:
 
 
 async def _call(handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException | None:
-    """Call the handler, and return what it has raised."""
+    """Call the handler, and return its exception, if any."""
     try:
         if inspect.iscoroutinefunction(handler):
             await handler(job)
@@ -183,7 +187,7 @@ async def _call(handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException |
 
 
 async def _cancel(slots: _Slots, replaced: _Slots) -> None:
-    """End all tasks. Do not wait for ever for a handler that has hung before."""
+    """Cancel all tasks, without waiting forever for a handler that has already hung."""
     for task in [*slots, *replaced]:
         if not task.cancelling():
             task.cancel()

@@ -1,7 +1,7 @@
-"""FileStore: a table's entries in an SQLite file, so that a program that starts again goes on where it was.
+"""FileStore: persists a table in an SQLite file, so that a restarted program resumes where it stopped.
 
-The entries of a batch and how far the partitions are go into one transaction. It is not synced: after a power
-loss the file is as it was a moment before, and the table reads on from there.
+A batch's entries and the partitions' positions are written in one transaction. It is not synced: after a
+power loss the file has a slightly older state, and the table resumes from there.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _PAGE: Final = 1_000
 
 
 class FileStore:
-    """See Store, and the module. A file is one table's, and one process's at a time."""
+    """A Store in an SQLite file. A file belongs to one table, and to one process at a time."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         self._path = os.fspath(path)
@@ -116,7 +116,7 @@ class FileStore:
 
 
 def _connect(path: str) -> sqlite3.Connection:
-    """Open a file for this process alone. Raises InvalidRequest."""
+    """Open a file with exclusive access. Raises InvalidRequest."""
     try:
         database = sqlite3.connect(path, timeout=0, check_same_thread=False)
         try:

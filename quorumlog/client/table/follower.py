@@ -22,9 +22,9 @@ from quorumlog.proto import service_pb2
 logger = logging.getLogger("quorumlog.client")
 
 RETRY_S: Final = 1.0  # after no node answered
-_WAIT_MS: Final = 1000  # so late it hears that it is at the end, if compaction has left no record there
-_LOOK_S: Final = 5.0  # between two looks for new partitions and redactions
-_LOADS_SHARE: Final = 10  # after a load, redactions cause no other for ten times as long
+_WAIT_MS: Final = 1000  # the delay in noticing the end, if compaction has left no record there
+_LOOK_S: Final = 5.0  # between two checks for new partitions and redactions
+_LOADS_SHARE: Final = 10  # after a load, redactions wait ten times its duration for the next
 _POSITIONS_PER_POLL: Final = 16  # read on average while loading; a poll may return a single record
 _CLUSTER_ID_WAIT_MS: Final = 2000
 
@@ -56,7 +56,7 @@ class TableFollower:
         self._task: asyncio.Task[None] | None = None
 
     async def loaded(self) -> None:
-        """Begin, if that was not done, and return when the store has what the topic had at this call."""
+        """Start following if necessary, and wait until the store has reached the topic's current end."""
         if self._task is None:
             self._task = asyncio.create_task(self._run())
             self._task.add_done_callback(lambda _: self._moved.set())
@@ -66,7 +66,7 @@ class TableFollower:
             self._loaded = True
 
     def peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Return a key's entry in any thread. False: only the event loop can tell, after loaded()."""
+        """Return a key's entry from any thread, or False if only the loop can tell, after loaded()."""
         before, task = self._changes, self._task
         if before % 2 or not self._loaded or task is None or task.done():
             return False
@@ -84,11 +84,14 @@ class TableFollower:
             self._changes += 1
 
     async def catch_up(self, consistency: Consistency) -> None:
-        """Return when the store has reached the topic's current end offsets."""
+        """Wait until the store has reached the topic's current end offsets."""
         await self.reach(await offsets_of(self._connection, self._topic, consistency, LATEST))
 
     async def reach(self, ends: Mapping[int, int]) -> None:
-        """Return when the store has all records before these offsets. Raises what ended the follower."""
+        """Wait until the store has all records before these offsets.
+
+        Raises the error that ended the follower.
+        """
         while not self.positions or not all(self._has(partition, end) for partition, end in ends.items()):
             await self._check()
             if not ends.keys() <= self.positions.keys():
@@ -100,14 +103,14 @@ class TableFollower:
         return self.positions.get(partition, 0) >= max(end, self._whole_at.get(partition, 0))
 
     async def _check(self) -> None:
-        """Raise what ended the follower, if it has ended."""
+        """Raise the error that ended the follower, if any."""
         if self._task is None or self._task.cancelled():
             raise errors.ClientClosed("the table is closed")
         if self._task.done():
             await self._task
 
     async def close(self) -> None:
-        """Stop. Whoever waits hears of it. Raises what the store has raised: a full disk, say."""
+        """Stop following and wake all waiters. Raises the store's error, such as a full disk."""
         task = self._task
         if task is None:
             return
@@ -139,7 +142,7 @@ class TableFollower:
             self._store.clear()
 
     async def _follow(self) -> None:
-        """Return when the topic has got more partitions, or a record was redacted."""
+        """Apply records to the store, until the topic gains partitions or a record is redacted."""
         now_s = asyncio.get_running_loop().time
         # After a restore, which changes the cluster's id, the same offsets may hold other records.
         cluster_id = (await self._connection.cluster_id(_CLUSTER_ID_WAIT_MS)).hex()
@@ -199,7 +202,7 @@ class TableFollower:
         return is_redacted or len(topic.partitions) > len(known.partitions)
 
     def _purge(self, topic: service_pb2.TopicDescription) -> None:
-        """Forget the tombstones that all partitions have passed. `topic`: as it is now."""
+        """Forget the tombstones that all partitions have passed. `topic` is the current description."""
         newest_ms, ends = self._ends
         for partition, end in ends.items():
             if self.positions.get(partition, 0) >= end:
@@ -216,7 +219,7 @@ class TableFollower:
     async def _advance(
         self, consumer: AsyncConsumer[bytes, bytes], partitions: Iterable[int], counts: Mapping[int, int]
     ) -> None:
-        """Take over the consumer's positions. `counts`: by partition, how many records came."""
+        """Adopt the consumer's positions. `counts` is the number of records received per partition."""
         for partition in partitions:
             before = self.positions.get(partition, 0)
             position = self.positions[partition] = await consumer.position(self._topic, partition)

@@ -24,16 +24,17 @@ class TableEntry(NamedTuple, Generic[V]):
 
 
 class Store(Protocol):
-    """What a table needs. Keys and values are bytes; all calls come on one thread."""
+    """The storage interface of a table. Keys and values are bytes, and all calls come from one thread."""
 
     def open(self, source: str) -> dict[int, Mark]:
-        """Return how far each partition is, after emptying a store that has another topic's entries."""
+        """Return each partition's position. A store with another topic's entries is cleared first."""
 
     def apply(self, records: Sequence[Record]) -> None:
-        """Take in records, in order, and how far their partitions are: all of it, or nothing.
+        """Atomically apply records, in order, together with their partitions' positions.
 
-        After a topic has got more partitions, a key may have records in several. Between partitions the
-        append time decides, and a value wins a tie. So a tombstone is kept: an older value may still arrive.
+        After a topic has gained partitions, a key may have records in several. The later append time then
+        wins, and a value beats a tombstone in a tie. Tombstones are kept, because an older value may still
+        arrive.
         """
 
     def purge(self, until_ms: int) -> None:
@@ -46,13 +47,13 @@ class Store(Protocol):
         """Return the entry of a key."""
 
     def items(self) -> Iterable[tuple[bytes, TableEntry[bytes]]]:
-        """Return all entries. Those that change meanwhile may be old or new."""
+        """Return all entries. Those that change concurrently may have their old or new value."""
 
     def __len__(self) -> int:
         """Return how many keys there are."""
 
     def close(self) -> None:
-        """Let go of the store."""
+        """Close the store."""
 
 
 class MemoryStore:

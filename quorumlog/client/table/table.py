@@ -23,7 +23,7 @@ from quorumlog.client.table.store import Store, TableEntry
 from quorumlog.client.transaction.commit import UNKNOWN_OFFSET
 from quorumlog.client.transaction.transaction import AsyncTransaction
 
-_WAIT_MS: Final = 1000  # so late `changes()` notices new partitions
+_WAIT_MS: Final = 1000  # the delay before `changes()` notices new partitions
 
 # A client's connection, and functions that return its shared producer and a new transaction.
 TableParts: TypeAlias = tuple[Connection, Callable[[], AsyncProducer], Callable[[], AsyncTransaction]]
@@ -60,15 +60,15 @@ class Serdes(Generic[K, V]):
         return arguments.content("value", value)
 
     def key(self, content: bytes) -> Any:
-        """Return a stored key as the user has it."""
+        """Deserialize a stored key."""
         return content if self.key_deserializer is None else self.key_deserializer(content)
 
     def value(self, content: bytes) -> Any:
-        """Return a stored value as the user has it."""
+        """Deserialize a stored value."""
         return content if self.value_deserializer is None else self.value_deserializer(content)
 
     def entry(self, stored: TableEntry[bytes]) -> TableEntry[V]:
-        """Return a stored entry as the user has it."""
+        """Deserialize a stored entry."""
         return TableEntry(self.value(stored.value), *stored[1:])
 
     def items(self, stored: list[tuple[bytes, TableEntry[bytes]]]) -> list[tuple[K, V]]:
@@ -143,7 +143,7 @@ class AsyncTable(Surface, Generic[K, V]):
         return self._store.get(key)
 
     def _peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """As _stored() with "committed", in any thread. False: only _stored() can tell."""
+        """Like _stored() with "committed", from any thread. Return False if only _stored() can tell."""
         found = self._follower.peek(key)
         if self._is_closed or not self._connection.is_usable:  # afterwards: closing empties the store
             return False
@@ -213,7 +213,7 @@ class AsyncTable(Surface, Generic[K, V]):
         return written
 
     async def _put_if(self, key: bytes, value: bytes | None, place: tuple[int, int] | None) -> RecordMetadata:
-        """Write if the key's entry comes from this place. Other keys may change meanwhile."""
+        """Write only if the key's entry is still at this position. Other keys may change meanwhile."""
         follower, deadline = self._follower, self._connection.deadline()
         if place is None:
             count = await self._connection.topics.partitions(self._topic, deadline=deadline)

@@ -1,4 +1,4 @@
-"""Spans of a client, by OpenTelemetry, for programs that use it. The others import and compute nothing of it.
+"""OpenTelemetry tracing for the client. It costs nothing in programs that do not use OpenTelemetry.
 
 carrier.py     trace context as headers have it
 activation.py  finds out whether the program makes spans, and traced() for its own loops

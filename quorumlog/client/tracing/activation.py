@@ -1,4 +1,4 @@
-"""Finds out whether the program makes spans. Imports nothing of OpenTelemetry if the program has not."""
+"""Detects whether the application uses tracing, without importing OpenTelemetry unless it already has."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Prepare: TypeAlias = Callable[[Any, Any, HeadersArgument], tuple[Any, Any, Heade
 
 
 def tracing_of(client_id: str) -> Tracing | None:
-    """Return what makes a client's spans; None: the program has set no tracer provider by now."""
+    """Return a client's Tracing, or None if the application has not set a tracer provider yet."""
     api = sys.modules.get("opentelemetry.trace")
     if api is None:
         return None
@@ -54,9 +54,9 @@ def _made(provider: Any, client_id: str) -> Tracing:
 
 
 def trace_injector() -> Prepare | None:
-    """Return the function; None if the program has not imported OpenTelemetry.
+    """Return a function that adds the active span to a record, or None if OpenTelemetry is not imported.
 
-    It never replaces a trace that the user has given, and does nothing while no span is active.
+    The function never replaces trace headers that the user has set, and does nothing while no span is active.
     """
     if "opentelemetry.trace" not in sys.modules:
         return None

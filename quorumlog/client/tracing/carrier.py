@@ -19,42 +19,43 @@ from quorumlog.client.base.arguments import Headers, HeadersArgument
 
 LINKS_MAX: Final = 128  # of a span: as many as OpenTelemetry's SDK keeps by default
 _PARENT: Final = "traceparent"
-_LENGTHS_MAX: Final = {"traceparent": 100, "tracestate": 512}  # others are ignored: to parse them takes long
+# Longer values are ignored, because parsing them is slow.
+_LENGTHS_MAX: Final = {"traceparent": 100, "tracestate": 512}
 _FIELDS: Final = (_PARENT, "tracestate")
 _PROPAGATOR: Final = TraceContextTextMapPropagator()
 
 
 def fields_of(context: SpanContext) -> dict[str, str]:
-    """Return the fields that name a span; empty: it is not valid."""
+    """Return the trace context fields of a span, or nothing if it is invalid."""
     fields: dict[str, str] = {}
     _PROPAGATOR.inject(fields, set_span_in_context(NonRecordingSpan(context)))
     return fields
 
 
 def headers_of(context: SpanContext) -> Headers:
-    """Return the headers that name a span; none: it is not valid."""
+    """Return the trace context headers of a span, or nothing if it is invalid."""
     return tuple((name, value.encode()) for name, value in fields_of(context).items())
 
 
 def is_same(one: SpanContext, other: SpanContext) -> bool:
-    """Say whether both name the same span; one may come from afar."""
+    """Return whether both contexts identify the same span, even if one is remote."""
     return one.span_id == other.span_id and one.trace_id == other.trace_id
 
 
 def trace_in(headers: Headers) -> Headers:
-    """Return the headers that name a span, with their names in lower case; none: there is no such header."""
+    """Return a record's trace context headers, if any, with lowercase names."""
     found = tuple((name.lower(), value) for name, value in headers if name.lower() in _FIELDS)
     return found if any(name == _PARENT for name, _ in found) else ()
 
 
 def context_of(trace: Headers) -> SpanContext:
-    """Return the span that headers name, as trace_in() gives them; it may be invalid."""
+    """Parse the result of trace_in() into a span context, which may be invalid."""
     fields = {name: value.decode("latin-1") for name, value in trace if len(value) <= _LENGTHS_MAX[name]}
     return get_current_span(_PROPAGATOR.extract(fields)).get_span_context()
 
 
 def contexts_in(headers: Iterable[Headers]) -> list[SpanContext]:
-    """Return the spans that the headers of records name, each once, and at most LINKS_MAX."""
+    """Return the distinct span contexts in the records' headers, at most LINKS_MAX."""
     found: dict[Headers, SpanContext] = {}
     for each in headers:
         if each and (trace := trace_in(each)) and trace not in found:
@@ -67,7 +68,7 @@ def contexts_in(headers: Iterable[Headers]) -> list[SpanContext]:
 
 
 class _Newest:
-    """The headers of the span that was active last: many records in a row are sent within one."""
+    """Caches the headers of the last active span, because many consecutive records share one."""
 
     def __init__(self) -> None:
         self._known: tuple[SpanContext, Headers] = (INVALID_SPAN_CONTEXT, ())
@@ -86,8 +87,8 @@ _newest: Final = _Newest()
 
 
 def with_active_span(value: Any, key: Any, headers: HeadersArgument) -> tuple[Any, Any, HeadersArgument]:
-    """Return a record with the active span in its headers, or as it is."""
-    if get_current():  # else nothing is active: the quick way out of most programs
+    """Return a record with the active span, if any, added to its headers."""
+    if get_current():  # the fast path: in most programs no context is active
         return value, key, _with_own(headers)
     return value, key, headers
 

@@ -15,47 +15,47 @@ from quorumlog.proto.service_pb2 import BatchTrace
 
 
 class SendSpan:
-    """The span of a batch or a transaction in flight. There is one only for what is sampled."""
+    """The span of a batch or transaction in flight. It exists only if it is sampled."""
 
     __slots__ = ("_has_left", "_headers", "_parent", "_span")
 
     def __init__(self, span: Span, parent: SpanContext) -> None:
-        """`parent`: what the caller did."""
+        """`parent` is the caller's span."""
         self._span = span
         self._parent = parent
         self._headers = headers_of(span.get_span_context())
         self._has_left = False
 
     def wire(self, batch: int = 0) -> BatchTrace:
-        """Return the span as a request names it for the batch at this position."""
+        """Return the span's protobuf form, for the batch at this position in a request."""
         return BatchTrace(batch=batch, **fields_of(self._span.get_span_context()))
 
     def carried(self, headers: Headers) -> Headers:
-        """Return a record's headers with this span, unless they name another one."""
+        """Return a record's headers with this span added, unless they already have another."""
         return headers if trace_in(headers) else (*headers, *self._headers)
 
     def link(self, headers: Iterable[Headers]) -> None:
-        """Link to the spans that records name."""
+        """Add links to the spans in the records' headers."""
         for context in contexts_in(headers):
             if not is_same(context, self._parent):
                 self._span.add_link(context)
 
     def leaves(self, failed: Sequence[Attempt]) -> None:
-        """A request takes it along. If that is a repeat, an event says so, and why. `failed`: so far."""
+        """Record a send attempt. A retry adds an event with the cause, from the attempts in `failed`."""
         if self._has_left:
             cause = f"{failed[-1].address}: {failed[-1].cause}" if failed else ""
             self._span.add_event("repeat", {"messaging.quorumlog.cause": cause})
         self._has_left = True
 
     def answered(self, address: str) -> None:
-        """That node has answered."""
+        """Record the address of the node that responded."""
         host, _, port = address.rpartition(":")
         self._span.set_attribute("server.address", host.strip("[]"))
         if port.isdecimal():
             self._span.set_attribute("server.port", int(port))
 
     def end(self, count: int, result: BatchMetadata | None, error: BaseException | None) -> None:
-        """The batch has its outcome."""
+        """End the span with the batch's outcome."""
         if count > 1:
             self._span.set_attribute("messaging.batch.message_count", count)
         if result is not None:
@@ -74,34 +74,34 @@ class ProcessSpan:
         self._span = span
 
     def active(self) -> AbstractContextManager[None]:
-        """Return a context manager: what begins in its block belongs to the span."""
+        """Return a context manager that makes this span current."""
         return active(self._span)
 
     def ending(self) -> AbstractContextManager[None]:
-        """Do the same; the span ends with the block."""
+        """Return a context manager that makes this span current, and ends it on exit."""
         return ending(self._span)
 
     def fail(self, error: BaseException | None) -> None:
-        """Note that the work has failed; None: it has not."""
+        """Record an error on the span, unless it is None."""
         if error is not None:
             fail(self._span, error)
 
     def end(self, error: BaseException | None) -> None:
-        """The program has given up."""
+        """End the span when the application abandons the records."""
         self.fail(error)
         self._span.end()
 
 
 @contextmanager
 def active(span: Span) -> Iterator[None]:
-    """Let what begins in the block belong to a span."""
+    """Make a span current within the block."""
     with use_span(span, record_exception=False, set_status_on_exception=False):
         yield
 
 
 @contextmanager
 def ending(span: Span) -> Iterator[None]:
-    """Do the same, and end the span with the block. An error that leaves the block is the span's."""
+    """Make a span current within the block, and end it on exit, recording any exception."""
     try:
         with active(span):
             yield
@@ -113,6 +113,6 @@ def ending(span: Span) -> Iterator[None]:
 
 
 def fail(span: Span, error: BaseException) -> None:
-    """Note on a span that it ends with an error."""
+    """Record an error on a span."""
     span.set_attribute("error.type", type(error).__qualname__)
     span.set_status(Status(StatusCode.ERROR, str(error)))

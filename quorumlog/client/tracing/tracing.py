@@ -31,7 +31,7 @@ class Tracing:
     """Creates the spans of one client."""
 
     def __init__(self, provider: TracerProvider, client_id: str) -> None:
-        """`provider`: the program's. It decides which spans are sampled."""
+        """`provider` is the application's tracer provider, which decides on sampling."""
         try:
             version = metadata.version("quorumlog")
         except metadata.PackageNotFoundError:  # the program was packed without it
@@ -42,7 +42,7 @@ class Tracing:
             self._common["messaging.client.id"] = client_id
 
     def send(self, topic: str, partition: int) -> SendSpan | None:
-        """Begin the span of a batch, as a part of what the caller does; None: it is not sampled."""
+        """Start the span of a batch, as a child of the caller's span. Return None if it is not sampled."""
         attributes = self._about("send", "send", [topic])
         attributes["messaging.destination.partition.id"] = str(partition)
         span = self._tracer.start_span(f"send {topic}", kind=SpanKind.PRODUCER, attributes=attributes)
@@ -50,9 +50,9 @@ class Tracing:
 
     @contextmanager
     def transact(self, topics: Sequence[str], headers: Iterable[Headers]) -> Iterator[SendSpan | None]:
-        """Make the block the span of a transaction; None: it is not sampled.
+        """Wrap the block in a transaction's span, and yield it, or None if it is not sampled.
 
-        `headers`: of its records. If these name but one span, and none is active, that is the parent.
+        If no span is active and the records' `headers` refer to exactly one span, that span is the parent.
         """
         contexts, ambient = contexts_in(headers), _ambient()
         parent = contexts[0] if len(contexts) == 1 and not ambient.is_valid else ambient
@@ -65,7 +65,7 @@ class Tracing:
     def received(
         self, given: Sequence[Record[Any, Any]] | RecordBatch, began_ns: int, group: str | None
     ) -> None:
-        """Make the span of a call that returns records."""
+        """Record the span of a call that returned records."""
         topics = [given.topic] if isinstance(given, RecordBatch) else _topics(given)
         attributes = self._about("receive", "receive", topics, group)
         attributes["messaging.batch.message_count"] = len(given)
@@ -79,9 +79,9 @@ class Tracing:
     def process(
         self, records: Sequence[Record[Any, Any]], group: str | None, *, attempt: int = 1
     ) -> ProcessSpan:
-        """Begin the span of records that the program works on.
+        """Start the span for processing records.
 
-        It belongs to the trace of the records, if these have but one, and else to what the caller does.
+        Its parent is the records' span if they share exactly one, and otherwise the caller's span.
         """
         topics = _topics(records)
         attributes = self._about("process", "process", topics, group)
@@ -94,7 +94,7 @@ class Tracing:
             attributes["messaging.quorumlog.attempt"] = attempt
         contexts, ambient = contexts_in(record.headers for record in records), _ambient()
         parent = contexts[0] if len(contexts) == 1 else ambient
-        links = contexts  # also to the parent: there are tools that look for links alone
+        links = contexts  # including the parent, because some tools only follow links
         if ambient.is_valid and not is_same(ambient, parent):
             links = [*contexts[: LINKS_MAX - 1], ambient]
         span = self._begin(_named("process", topics), SpanKind.CONSUMER, attributes, parent, links)
@@ -103,13 +103,13 @@ class Tracing:
     def processing(
         self, records: Sequence[Record[Any, Any]], group: str | None, *, attempt: int = 1
     ) -> AbstractContextManager[None]:
-        """Make a block the span of the records that it works on."""
+        """Wrap the block in the span for processing records."""
         return self.process(records, group, attempt=attempt).ending()
 
     def settling(
         self, operation: str, topics: Sequence[str], group: str | None, *, alone: bool = False
     ) -> AbstractContextManager[None]:
-        """Make a block the span that settles records; `alone`: it is no part of what the caller does."""
+        """Wrap the block in the span of a commit or acknowledgement. With `alone`, it has no parent."""
         attributes = self._about(operation, "settle", topics, group)
         parent = INVALID_SPAN_CONTEXT if alone else _ambient()
         return ending(self._begin(_named(operation, topics), SpanKind.CLIENT, attributes, parent))
@@ -143,7 +143,7 @@ class Tracing:
 
 
 def _ambient() -> SpanContext:
-    """Return the span that the caller is in; it may be invalid."""
+    """Return the caller's current span context, which may be invalid."""
     return get_current_span().get_span_context()
 
 
@@ -159,5 +159,5 @@ def _headers(given: Sequence[Record[Any, Any]] | RecordBatch) -> Iterable[Header
 
 
 def _named(operation: str, topics: Sequence[str]) -> str:
-    """Return the name of a span. A topic is a part of it if it is the only one."""
+    """Return a span's name, which includes the topic if there is only one."""
     return f"{operation} {topics[0]}" if len(topics) == 1 else operation

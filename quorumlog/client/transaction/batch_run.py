@@ -28,7 +28,7 @@ from quorumlog.client.transaction.processor import STEP_BYTES, AsyncProcessor, f
 log = logging.getLogger("quorumlog.client")
 
 STEP_S: Final = 1.0  # between two commits: about so much work is repeated after a crash
-_LOOK_S: Final = 0.01  # between two looks at what is due; quick handlers do not pay for one each
+_LOOK_S: Final = 0.01  # between two checks for due work, so that fast handlers do not each pay for one
 _GRACE_S: Final = 1.0  # for the handlers in flight at a shutdown
 _LAST_STEP_S: Final = 5.0  # for the commit at a shutdown
 _REFUSALS: Final = errors.InvalidRequest, errors.PermissionDenied, errors.EncodingFailed
@@ -48,13 +48,16 @@ _WRITTEN: Final = Outcome(Content(), 0)
 
 
 class Work(Protocol):
-    """What is done with each record."""
+    """The per-record operations that a BatchRun calls."""
 
     async def handle(self, record: Record[Any, Any], is_over: Callable[[], bool]) -> Outcome | None:
-        """Return the outcome; None: `is_over` said so between two attempts. An error ends process()."""
+        """Return a record's outcome, or None if `is_over` was true between attempts.
+
+        An error ends process().
+        """
 
     def refused(self, record: Record[Any, Any], outcome: Outcome, error: QuorumlogError) -> Outcome:
-        """Return what to write in place of an outcome that cannot be written, or raise the error."""
+        """Return a replacement for an outcome that cannot be written, or raise the error."""
 
 
 class BatchRun:
@@ -77,7 +80,7 @@ class BatchRun:
         self._records = records
         self._work = work
         self._fences = fences_of(records)
-        self._ends = self._group.positions_in(self._fences)  # also behind offsets that have no record
+        self._ends = self._group.positions_in(self._fences)  # including offsets that have no record
         self._outcomes: list[Outcome | None] = [None] * len(records)
         self._unstarted = iter(range(len(records)))
         self._runs: dict[object, deque[int]] = {}  # by key in flight: the positions that wait for it
@@ -91,7 +94,7 @@ class BatchRun:
         self._stopping: asyncio.Task[None] | None = None
 
     async def run(self, concurrency: int) -> None:
-        """Return when the batch is committed, or a rebalance has ended it. Raises what ends process()."""
+        """Process the batch until it is committed or a rebalance ends it. An exception ends process()."""
         consumer = self._processor._consumer
         count = min(concurrency, len(self._records))
         self._workers = [asyncio.create_task(self._work_off(is_alone=count == 1)) for _ in range(count)]
@@ -121,7 +124,7 @@ class BatchRun:
     # Handling.
 
     async def _work_off(self, *, is_alone: bool) -> None:
-        """Handle the oldest record whose key is not in flight, again and again."""
+        """Repeatedly handle the oldest record whose key is not in flight."""
         try:
             for position in self._unstarted:
                 if self._is_over:
@@ -176,7 +179,7 @@ class BatchRun:
     # Committing.
 
     async def _commit(self, *, if_due: bool = False) -> None:
-        """Write all that is finished. `if_due`: only if time or size call for a step."""
+        """Commit all finished records. With `if_due`, do so only if the time or size limit is reached."""
         async with self._committing:
             if if_due and self._size <= STEP_BYTES and time.monotonic() < self._due_s:
                 return
@@ -190,7 +193,10 @@ class BatchRun:
             self._due_s, self._size = time.monotonic() + STEP_S, 0
 
     async def _write_finished(self) -> None:
-        """Write steps. One that is refused is halved, until it fits or the record to blame is alone."""
+        """Commit in steps.
+
+        A rejected step is halved until it succeeds or the offending record is isolated.
+        """
         count = len(self._records)
         suspect: Outcome | None = None
         while True:
@@ -213,7 +219,7 @@ class BatchRun:
                     suspect = step[0][1]
 
     def _blame(self, position: int, outcome: Outcome, error: QuorumlogError | None) -> None:
-        """Replace an outcome that was refused; without `error`, try it again with fresh metadata first."""
+        """Replace a rejected outcome. Without `error`, first retry it with fresh metadata."""
         if error is None:
             for topic in outcome.content.topics:
                 self._processor._consumer._forget_topic(topic)
@@ -222,7 +228,7 @@ class BatchRun:
         self._outcomes[position] = self._work.refused(self._records[position], outcome, error)
 
     def _next_step(self, count: int) -> tuple[list[tuple[int, Outcome]], dict[TopicPartition, int]]:
-        """Return at most `count` outcomes that are next in their partitions, by position, and the offsets."""
+        """Return up to `count` outcomes that are next in their partitions, by position, and the offsets."""
         committed: dict[Any, int] = self._group.committed_under(self._fences)  # by plain pairs, too
         step: list[tuple[int, Outcome]] = []
         advanced: set[tuple[str, int]] = set()

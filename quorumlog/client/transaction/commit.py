@@ -39,7 +39,7 @@ class TransactionResult:
 
 @dataclass(frozen=True, slots=True)
 class TransactionOptions:
-    """How the records of transactions become bytes; the names are those of a producer's options."""
+    """The encoding options of transactions, with the same names as a producer's."""
 
     compression_type: str | None = None
     partitioner: Partitioner | None = None
@@ -57,7 +57,10 @@ class TransactionOptions:
     def checked(
         self, value: Any, key: Any, headers: Any, partition: Any, timestamp_ms: Any, now_ms: int
     ) -> tuple[bytes | None, bytes | None, Headers, int | None, int]:
-        """Return a record as it is sent: value, key, headers, partition, time. Raises InvalidRequest."""
+        """Validate and serialize a record into (value, key, headers, partition, time).
+
+        Raises InvalidRequest.
+        """
         prepare = preparation(self.key_serializer, self.value_serializer, trace_injector())
         if prepare is not None:
             value, key, headers = prepare(value, key, headers)
@@ -80,9 +83,9 @@ async def commit(
     *,
     again: bool = False,
 ) -> TransactionResult:
-    """Have the content applied, all of it or nothing. Raises as Transactor.commit() does, UnknownTopic.
+    """Commit the content atomically. Raises UnknownTopic and the errors of Transactor.commit().
 
-    `again`: it is the content whose outcome the transactor does not know yet.
+    `again` is set when retrying the content whose outcome the transactor does not know yet.
     """
     choice = PartitionChoice(connection, options.partitioner)
     counts = {topic: await choice.count(topic, deadline) for topic in content.topics}

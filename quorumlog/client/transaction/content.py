@@ -16,7 +16,7 @@ from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRANSACTION_BATCHES_M
 if TYPE_CHECKING:
     from quorumlog.client.tracing.spans import SendSpan
 
-# Columns, their sizes and a timestamp delta, for each record of a body.
+# An upper bound of a record's encoding overhead: its columns, their sizes and a timestamp delta.
 _RECORD_OVERHEAD_BYTES: Final = 64
 _BATCH_BYTES: Final = BATCH_BYTES_MAX // 2
 _TRACE_BYTES: Final = 600  # of the headers that name a span, at most
@@ -31,7 +31,7 @@ class Sent(NamedTuple):
 
 
 class Placed(NamedTuple):
-    """A batch, and the positions of its records in the order in which they were added."""
+    """A batch, with the position of each of its records within the transaction."""
 
     topic: str
     partition: int
@@ -70,7 +70,7 @@ class Content:
         self.records.append(Sent(topic, record, partition))
 
     def extend(self, other: Content) -> None:
-        """Add the records of another one. Raises TransactionTooLarge, and then nothing has changed."""
+        """Add the records of another Content. Raises TransactionTooLarge with nothing changed."""
         if self.size + other.size > TRANSACTION_BYTES_MAX:
             problem = f"at most {TRANSACTION_BYTES_MAX // MIB} MiB of records"
             raise TransactionTooLarge(f"transaction: {problem}; cannot add {len(other.records)} more")
@@ -88,10 +88,7 @@ class Content:
         return (sent.record.headers for sent in self.records)
 
     def carry(self, span: SendSpan) -> None:
-        """Let the records name the span that they are sent by, but for those that name another.
-
-        Not if they might be too large with it.
-        """
+        """Add the span's trace context to records that have none, unless that might exceed a size limit."""
         if self.size + len(self.records) * _TRACE_BYTES <= TRANSACTION_BYTES_MAX:
             self.records = [
                 sent._replace(record=replace(sent.record, headers=span.carried(sent.record.headers)))
@@ -99,7 +96,10 @@ class Content:
             ]
 
     def batches(self, partitions: Sequence[int], codec: batch_pb2.Codec) -> list[Placed]:
-        """Return the records in batches; `partitions`: of each record. Raises TransactionTooLarge."""
+        """Group the records into batches.
+
+        `partitions` has each record's partition. Raises TransactionTooLarge.
+        """
         by_place: dict[tuple[str, int], list[int]] = {}
         for position, (sent, partition) in enumerate(zip(self.records, partitions, strict=True)):
             by_place.setdefault((sent.topic, partition), []).append(position)
@@ -137,7 +137,7 @@ class Content:
 
 
 def digest_of(request: service_pb2.TransactRequest) -> int:
-    """Return a number that another transaction has only by a chance of 2^-64."""
+    """Return a 64-bit hash that identifies a transaction."""
     summed = blake2b(digest_size=8)
     for batch in request.batches:
         summed.update(f"{batch.topic}/{batch.partition}/".encode())
@@ -154,7 +154,7 @@ def digest_of(request: service_pb2.TransactRequest) -> int:
 def sequenced(
     batches: Sequence[Placed], producer_id: int, epoch: int, expected: Mapping[tuple[str, int], int]
 ) -> tuple[list[service_pb2.TopicBatch], dict[tuple[str, int], int]]:
-    """Return the batches as the producer's next ones, and each partition's sequence after them."""
+    """Assign sequence numbers to the batches. Return them, and each partition's next sequence."""
     following = dict(expected)
     numbered = []
     for placed in batches:

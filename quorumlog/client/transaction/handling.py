@@ -1,4 +1,4 @@
-"""Handling: runs a function for each record of a group; its results and the offsets are written together."""
+"""Runs a process() handler for each record of a group, and commits its results with the offsets."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Results:
 
 
 class Handler(Protocol):
-    """A user's function. What it awaits runs on the event loop; a plain one runs in a thread."""
+    """The user's handler. A coroutine function runs on the event loop, and a plain function in a thread."""
 
     def __call__(self, record: _AnyRecord, results: Results, /) -> Any:
         """Handle a record."""
@@ -67,7 +67,7 @@ class Handler(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Handling:
-    """How records are handled. Raises InvalidRequest, WrongType."""
+    """The handler and options of a process() call. Raises InvalidRequest, WrongType."""
 
     handler: Handler
     concurrency: int = 1
@@ -82,7 +82,7 @@ class Handling:
             topic_name(self.dead_letters)
 
     async def run(self, processor: AsyncProcessor[Any, Any], random: Callable[[], float]) -> None:
-        """Handle all that comes. However it ends, finished work is committed first."""
+        """Handle records until cancelled or idle. Finished work is always committed before this returns."""
         calls = _Calls(self, processor, random)
         try:
             while records := await processor._next_records():
@@ -93,7 +93,7 @@ class Handling:
 
 
 class _Calls:
-    """Calls the handler for one record, as often as it takes. See Work."""
+    """The Work that calls the handler for each record, with retries."""
 
     def __init__(
         self, how: Handling, processor: AsyncProcessor[Any, Any], random: Callable[[], float]
@@ -109,7 +109,6 @@ class _Calls:
         self._call: Handler = how.handler if is_awaited else self._call_in_thread
 
     async def handle(self, record: _AnyRecord, is_over: Callable[[], bool]) -> Outcome | None:
-        """See Work."""
         attempts = self._how.attempts
         for attempt in range(1, attempts + 1):
             results = Results()
@@ -133,7 +132,6 @@ class _Calls:
         return None
 
     def refused(self, record: _AnyRecord, outcome: Outcome, error: QuorumlogError) -> Outcome:
-        """See Work."""
         topic = self._how.dead_letters
         what = "its dead letter" if outcome.reason else "its results"
         problem = f"{_place(record)}: {what} cannot be written: {error.message}"
@@ -158,7 +156,7 @@ class _Calls:
         raise error
 
     def _dead(self, topic: str, record: _AnyRecord, attempts: int, reason: str, unread: str = "") -> Outcome:
-        """Return a dead letter. `unread`: why it lacks the record's key, value and headers."""
+        """Return a dead letter. If it omits the record's key, value and headers, `unread` says why."""
         about = dead_letter_headers(
             group=self._group,
             topic=record.topic,
@@ -195,7 +193,7 @@ def _place(record: _AnyRecord) -> str:
 
 
 def _spans_of(processor: AsyncProcessor[Any, Any]) -> _Processing | None:
-    """Return what makes the spans of single records, which take the place of the processor's own."""
+    """Return the function that creates per-record spans, which replace the processor's batch spans."""
     tracing, processor._tracing = processor._tracing, None
     if tracing is None:
         return None

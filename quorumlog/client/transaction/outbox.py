@@ -1,4 +1,4 @@
-"""AsyncOutbox: sends rows of a database, in order, each once, whatever is killed between two steps."""
+"""AsyncOutbox: relays database rows in order and exactly once, even across crashes."""
 
 from __future__ import annotations
 
@@ -57,10 +57,10 @@ class AsyncOutbox(Surface, Generic[K, V]):
         self._options = options
         self._delivery_timeout_ms = delivery_timeout_ms
         self._transactor = Transactor(connection, name)
-        self._gathering: _Group | None = None  # while there is one, `_sender` is at work
+        self._gathering: _Group | None = None  # while it is set, `_sender` is running
         self._last_mark = 0  # that was accepted
         self._sender: asyncio.Task[None] | None = None
-        self._taken = asyncio.Event()  # a group has left: there is room in the next
+        self._taken = asyncio.Event()  # set when a group is sent, so that the next has space
         self._failure: QuorumlogError | None = None
         self._is_open = False
 
@@ -147,7 +147,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
         timestamp_ms: Timestamp | None,
         mark: int,
     ) -> tuple[Content, int]:
-        """Return a row as it is sent, and its mark. For any thread."""
+        """Validate and serialize a row, and return it with its mark. Any thread may call this."""
         topic = arguments.topic_name(topic)
         mark = arguments.whole_number("mark", mark, 1, arguments.INT64_MAX)
         now_ms = time.time_ns() // 1_000_000
@@ -157,9 +157,10 @@ class AsyncOutbox(Surface, Generic[K, V]):
         return row, mark
 
     def _add(self, row: Content, mark: int) -> tuple[_Group, int] | None:
-        """Add a row to the group that is gathering; return it and the row's position. None: use _accept().
+        """Add a row to the open group, and return the group and the row's position, or None to use _accept().
 
-        For any thread: it contains no call, so Python neither switches threads nor handles a signal in it.
+        Any thread may call this: it contains no call, so Python neither switches threads nor handles a signal
+        in it.
         """
         group = self._gathering
         if group is None or not self._is_open or mark <= self._last_mark:
@@ -187,7 +188,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
             await self._taken.wait()
 
     async def _send_groups(self) -> None:
-        """Send what has gathered, again and again, until nothing has."""
+        """Send the collected groups until none is left."""
         while (group := self._gathering) is not None:
             self._gathering = None
             self._taken.set()
@@ -201,7 +202,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
             group.landed.set_result(result)
 
     async def _commit(self, group: _Group) -> TransactionResult:
-        """Send a group until its outcome is known."""
+        """Send a group, retrying until its outcome is known."""
         deadline = self._connection.deadline(self._delivery_timeout_ms)
         while True:
             attempt = self._connection.deadline(
@@ -222,7 +223,10 @@ class AsyncOutbox(Surface, Generic[K, V]):
                     raise
 
     def _fail(self, error: BaseException, group: _Group) -> None:
-        """No later row may be sent: the mark would say that this one is in the log."""
+        """Fail the outbox.
+
+        No later row may be sent, because its mark would imply that this one was written.
+        """
         failure = error if isinstance(error, QuorumlogError) else errors.ClientClosed("the outbox was closed")
         self._failure = failure
         for lost in (group, self._gathering):

@@ -1,4 +1,4 @@
-"""AsyncProcessor: reads for a group and writes results, so that each record has its effect once."""
+"""AsyncProcessor: an exactly-once consume-transform-produce loop."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ log = logging.getLogger("quorumlog.client")
 
 MAX_RECORDS: Final = 1_000  # in one step
 STEP_BYTES: Final = 4 * MIB  # a third of a transaction: results may be larger than their records
-_STEP_S_MAX: Final = 10.0  # a step that is lost after so long was too slow, however long the session is
+_STEP_S_MAX: Final = 10.0  # a step that loses its partitions after this long counts as too slow
 _CONFIRM_MS: Final = 200  # before the leader is asked again whether the processor is idle
 _WAIT_MS: Final = 60_000  # for records; then it waits again
-_AGAIN: Final = Backoff(first_s=0.2, most_s=10.0)  # while the cluster takes nothing
+_AGAIN: Final = Backoff(first_s=0.2, most_s=10.0)  # while the cluster rejects commits
 
 
 def fences_of(records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, int]:
-    """Return the partitions of records, each with the grant that it was read by."""
+    """Return the fencing token of each partition that the records came from."""
     fences = {record[:2]: record.fence for record in records}
     return {TopicPartition(*partition): fence for partition, fence in fences.items()}
 
@@ -91,18 +91,18 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
             self.transaction.send(topic, value, key, headers, partition, timestamp_ms)
 
     def _is_complete(self, *, is_first: bool) -> bool:
-        """Say whether there is evidence that the step is finished, although no next one was asked for."""
+        """Return whether the batch was provably processed, although the next one was not requested."""
         if self._traversal.is_untouched:  # such as a step that only counts its records
             return is_first and bool(self.transaction._content.records)
         return self._traversal.is_complete(is_first=is_first)
 
     def _failed(self, error: BaseException | None) -> None:
-        """The program has given up the work on the records."""
+        """End the batch's span because the application has failed."""
         if self._span is not None:
             self._span.end(error)
 
     def _ending(self) -> AbstractContextManager[None]:
-        """Return a context manager: with its block the work on the records ends."""
+        """Return a context manager that ends the batch's span on exit."""
         return nullcontext() if self._span is None else self._span.ending()
 
 
@@ -132,7 +132,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self.max_records = max_records
         self._consumer = consumer
         consumer._many_bytes = STEP_BYTES
-        # Each step is a span, and says more than one for the call that receives the records.
+        # Each step has its own span, which replaces the consumer's span for receiving the records.
         self._tracing, consumer._tracing = consumer._tracing, None
         self._new_transaction = transaction
         self._random = random
@@ -209,7 +209,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         return self._batch
 
     async def _next_records(self) -> list[Record[K, V]]:
-        """Return the records of a step; none: nothing came for `idle_ms`, and no outage is the reason."""
+        """Return the records of the next step, or none after `idle_ms` without records or an outage."""
         wait_ms = _WAIT_MS if self._idle_ms is None else self._idle_ms
         count = min(self.max_records, self._paced_records)
         while True:
@@ -225,7 +225,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
                 await self._pause(error)
 
     async def _after(self, received: ProcessorBatch[K, V] | None) -> ProcessorBatch[K, V] | None:
-        """As next_batch(), for a thread whose last call may have been interrupted before it got its batch."""
+        """Like next_batch(), for a thread whose last call may have been interrupted before it returned."""
         if self._batch is not None and self._batch is not received:
             self.drop()
         return await self.next_batch()
@@ -238,7 +238,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self._consumer._group.failed(None)
 
     async def _finish(self) -> None:
-        """Write the results of the last batch. If it fails, its records come again."""
+        """Commit the results of the last batch. If that fails, its records are redelivered."""
         batch, self._batch = self._batch, None
         if batch is None:
             return
@@ -265,9 +265,10 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self._failures = 0
 
     def _pace(self, count: int, took_s: float, *, is_lost: bool) -> None:
-        """Take fewer records after a slow step has lost its partitions, and more again after quick ones.
+        """Shrink the batch size after a slow step has lost its partitions, and grow it after fast steps.
 
-        A slow step that is written changes nothing: its time may not depend on the number of records.
+        A slow step that commits changes nothing, because its duration may not depend on the number of
+        records.
         """
         slow_s = min(self._consumer._options.session_timeout_ms / 3_000, _STEP_S_MAX)
         if is_lost and took_s > slow_s:

@@ -1,4 +1,4 @@
-"""AsyncTransaction: gathers records and conditions; leaving the block sends them, all or nothing."""
+"""AsyncTransaction: collects records and conditions, and commits them atomically at the end of its block."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ from quorumlog.proto import service_pb2
 
 
 class TransactorPool:
-    """The transactors of one client: as many as it has transactions at the same time."""
+    """The transactors of one client, one for each concurrent transaction."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._idle: list[Transactor] = []
 
     def take(self) -> Transactor:
-        """Return one that is free."""
+        """Return a free transactor, creating one if necessary."""
         return self._idle.pop() if self._idle else Transactor(self._connection)
 
     def give_back(self, transactor: Transactor) -> None:
-        """Take one back whose last transaction has a known outcome."""
+        """Return a transactor to the pool. Its last transaction must have a known outcome."""
         assert transactor.pending is None, "its outcome may still be asked for"
         self._idle.append(transactor)
 
@@ -67,9 +67,10 @@ class AsyncTransaction(Surface, Generic[K, V]):
         self._unresolved: tuple[Transactor, Attempt] | None = None
         self._is_applied: bool | None = None
         self._forgotten: Forgotten | None = None
-        self._jobs: list[AsyncJob[Any, Any]] = []  # of queues, that are done with the records
+        self._jobs: list[AsyncJob[Any, Any]] = []  # queue jobs that the transaction acknowledges
         self._consumed: MemberPartitions | None = None  # whose offsets are committed with the records
-        self._offsets: dict[TopicPartition, int] | None = None  # of those; None: all that it has given out
+        # None commits everything that it has delivered.
+        self._offsets: dict[TopicPartition, int] | None = None
 
     def __repr__(self) -> str:
         state = "applied" if self._is_applied else "not applied"
@@ -250,7 +251,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
                 self._pool.give_back(transactor)
 
     def _tell_consumer(self) -> None:
-        """Let the consumer go on, go back, or ask for the outcome first."""
+        """Tell the group consumer whether the transaction committed, failed or has an unknown outcome."""
         if self._consumed is None:
             return
         if self._is_applied:

@@ -30,7 +30,7 @@ MAX_SEQUENCE = 2**32 - 1
 
 
 class Forgotten(errors.OutcomeUnknown):
-    """The outcome can never be learned."""
+    """The cluster no longer knows the transaction, so its outcome can never be determined."""
 
 
 @dataclass(slots=True, eq=False)
@@ -45,7 +45,7 @@ class Attempt:
 
 
 class Conditions(NamedTuple):
-    """What has to hold besides the batches, and takes effect with them."""
+    """The conditions of a transaction, and the commits that take effect with its batches."""
 
     guards: Sequence[service_pb2.TransactGuard] = ()
     commit: service_pb2.GroupCommit | None = None  # refused if another consumer has a partition
@@ -69,9 +69,9 @@ class Transactor:
     """
 
     def __init__(self, connection: Connection, name: str = "") -> None:
-        """`name`: the cluster keeps this producer, and fences the process that had the name before."""
+        """With a `name`, the cluster persists this producer, and fences the name's previous owner."""
         self.name = name
-        self.mark = 0  # the highest of the transactions that were applied under the name
+        self.mark = 0  # the highest mark committed under the name
         self.pending: Attempt | None = None
         self._connection = connection
         self._identity: _Identity | None = None
@@ -93,10 +93,10 @@ class Transactor:
         *,
         again: bool = False,
     ) -> service_pb2.TransactResponse:
-        """Apply a transaction, or raise why it was not; OutcomeUnknown if `pending` has to be resolved.
+        """Commit a transaction. After OutcomeUnknown, `pending` must be resolved.
 
-        `again`: it is the pending one. Raises GuardFailed, AlreadyDone, ProducerFenced, InvalidRequest,
-        Unavailable.
+        `again` is set when retrying the pending transaction. Raises GuardFailed, AlreadyDone, ProducerFenced,
+        InvalidRequest, Unavailable.
         """
         async with self._lock:
             pending = self.pending
@@ -111,11 +111,11 @@ class Transactor:
                 except errors.ProducerFenced:
                     if self.name:
                         raise
-                    self._identity = None  # an opening of its own came late: no one else has the id
+                    self._identity = None  # one of its own open requests arrived late; nobody else has the id
                 except errors.UnknownProducer as error:
                     if self.name or error.repeated:
                         raise
-                    self._producer_id, self._identity = 0, None  # forgotten: go on under a new id
+                    self._producer_id, self._identity = 0, None  # expired: continue under a new id
 
     async def _identified(self, batches: Sequence[Placed], deadline: Deadline) -> _Identity:
         identity = self._identity
@@ -156,7 +156,7 @@ class Transactor:
         return self._identity
 
     async def _learn_outcome(self, refusal: QuorumlogError, deadline: Deadline) -> None:
-        """Open the producer again after a refusal that may not have been the first attempt's."""
+        """Reopen the producer to learn the outcome, after a rejection that may have been for a retry."""
         try:
             await self._open(deadline)
         except (errors.OutcomeUnknown, errors.ProducerFenced):
@@ -195,11 +195,11 @@ class Transactor:
         except QuorumlogError as error:
             if error.outcome_unknown:
                 raise
-            if error.repeated:  # an earlier attempt may be on its way: fence it
+            if error.repeated:  # an earlier attempt may still be in flight: fence it
                 await self._learn_outcome(error, deadline)
                 if attempt.applied:
                     return without_offsets(attempt)
-            self.pending = None  # refused without a trace: the number is free
+            self.pending = None  # rejected without effect, so its number can be reused
             attempt.applied = False
             raise
         attempt.applied, self.pending = True, None

@@ -1,1 +1,1 @@
-"""The fast wire of the client: used with each node that has it, in place of gRPC. See proto/wire."""
+"""The client side of the fast wire, which replaces gRPC for nodes that offer it. See proto/wire."""

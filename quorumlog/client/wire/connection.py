@@ -19,8 +19,8 @@ from quorumlog.proto.wire.connection import WireConnection
 from quorumlog.proto.wire.frames import CALL_HEADER, MESSAGE, NO_FORWARD, ROOM, BadFrame, Frame, Kind
 from quorumlog.proto.wire.stream import Stream, StreamEnded
 
-# A node whose network is cut says nothing. While something is awaited it is asked after this silence, and
-# given up after that one: as over gRPC.
+# Keepalive, as with gRPC: while a response is outstanding, ping a node after the first period of silence, and
+# close the connection after the second.
 _ASK_S: Final = 2.0
 _SILENT_S: Final = 5.0
 _READ_BYTES: Final = 256 * 1024  # as much as asyncio reads at once
@@ -43,10 +43,10 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
     """A fast wire connection to one node. `ended` is called once, with the connection as its argument."""
 
     def __init__(self, address: str, hello: bytes, ended: Callable[[ClientConnection], None]) -> None:
-        """`address`: of the node as the rest of the client knows it, for errors."""
+        """`address` is the node's client address, which is used in errors."""
         super().__init__()
         self.address = address
-        self.leader: Leader | None = None  # as the node said last
+        self.leader: Leader | None = None  # as last reported by the node
         self._hello = hello
         self._tell_end = ended
         self._loop = asyncio.get_running_loop()
@@ -54,34 +54,33 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         self._calls: dict[int, asyncio.Future[bytes]] = {}
         self._deadlines_s: dict[int, float] = {}  # of the calls
         self._expiry: asyncio.TimerHandle | None = None  # one for all calls: a timer for each costs more
-        self._expiry_s = math.inf  # when it rings
+        self._expiry_s = math.inf  # when it fires
         self._streams: dict[int, ClientStream] = {}
         self._heard_s = 0.0
         self._watch: asyncio.TimerHandle | None = None
         self._welcome: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._why: QuorumlogError | None = None  # it ends
+        self._why: QuorumlogError | None = None  # the error that closed the connection
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """See asyncio."""
         super().connection_made(transport)
         self.greet(self._hello)
 
     def greet(self, hello: bytes) -> None:
-        """Say who this is, and which cluster is expected."""
+        """Send the HELLO frame, which names this client and the expected cluster."""
         self.send(Kind.HELLO, 0, hello)
 
     async def welcomed(self) -> None:
-        """Return when the node has answered the greeting. Raises ConnectionError."""
+        """Wait for the node's HELLO. Raises ConnectionError."""
         await self._welcome
 
     @property
     def is_open(self) -> bool:
-        """Can calls begin?"""
+        """Whether new calls can be started."""
         return self._why is None and not self.transport.is_closing()
 
     async def call(self, method: int, request: bytes, timeout_s: float, *, no_forward: bool) -> bytes:
-        """Return the response. Raises QuorumlogError."""
+        """Send a request and return its response. Raises QuorumlogError."""
         number = self._next_number()
         answered = self._calls[number] = self._loop.create_future()
         self.send(Kind.CALL, number, _request(method, request, timeout_s, no_forward=no_forward))
@@ -109,7 +108,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         return stream
 
     def forget(self, number: int) -> None:
-        """A stream is of no interest any more."""
+        """Unregister a stream that is no longer needed."""
         if self._streams.pop(number, None) is not None:
             self.send(Kind.CANCEL, number)
 
@@ -119,14 +118,13 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
             self._loop.call_soon_threadsafe(self.transport.abort)
 
     def close(self, why: QuorumlogError) -> None:
-        """End the connection, and with it everything under way."""
+        """Close the connection, failing all calls and streams in flight."""
         if self._why is None:
             self._why = why
             self.transport.close()
             self._end_all(why)
 
     def received(self, frame: Frame) -> None:
-        """See WireConnection."""
         kind, number, payload = frame
         if kind == MESSAGE:
             if (stream := self._streams.get(number)) is not None:
@@ -155,20 +153,17 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
             raise BadFrame(f"unexpected frame kind {kind}")
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """See asyncio."""
         return _scratch.view
 
     def buffer_updated(self, nbytes: int) -> None:
-        """See asyncio."""
         self.data_received(_scratch.view[:nbytes])  # type: ignore[arg-type] # the splitter takes a view
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio. uvloop calls this instead of the two methods above."""
+        """Handle received bytes. uvloop calls this instead of the two methods above."""
         self._heard_s = self._loop.time()
         WireConnection.data_received(self, data)
 
     def lost(self, why: str) -> None:
-        """See WireConnection."""
         self._why = self._why or lost(self.address, why)
         if not self._welcome.done():
             self._welcome.set_exception(ConnectionError(why))
@@ -207,8 +202,8 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         self._expiry, self._expiry_s = self._loop.call_at(deadline_s, self._expire), deadline_s
 
     def _expire(self) -> None:
-        """End the calls whose time is up, and set the timer for the next one."""
-        now_s, next_s = max(self._loop.time(), self._expiry_s), math.inf  # a timer may ring a little early
+        """Fail the calls that have timed out, and set the timer for the next deadline."""
+        now_s, next_s = max(self._loop.time(), self._expiry_s), math.inf  # a timer may fire slightly early
         self._expiry, self._expiry_s = None, math.inf
         for number, deadline_s in self._deadlines_s.items():
             if deadline_s > now_s:
@@ -224,7 +219,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         self._numbers = self._numbers % (2**32 - 1) + 1
         return self._numbers
 
-    # Silence.
+    # Keepalive.
 
     def _keep_watch(self) -> None:
         if self._watch is None:
@@ -248,7 +243,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
 
 
 class ClientStream(ProduceStream):
-    """See ResponseStream and ProduceStream."""
+    """A ResponseStream and ProduceStream over the fast wire."""
 
     def __init__(self, connection: ClientConnection, number: int, decode: Callable[[bytes], Any]) -> None:
         self.stream = Stream(connection, number)
@@ -259,19 +254,16 @@ class ClientStream(ProduceStream):
         self._deciding: asyncio.Future[None] | None = None
 
     async def accepted(self) -> bool:
-        """See ResponseStream."""
         if self._is_accepted is None:
             self._deciding = self._deciding or asyncio.get_running_loop().create_future()
             await asyncio.shield(self._deciding)
         return bool(self._is_accepted)
 
     async def read(self) -> Any | None:
-        """See ResponseStream."""
         message = await self.stream.read()
         return None if message is None else self._decode(message)
 
     def offer_to(self, take: Callable[[Any], bool]) -> None:
-        """See ResponseStream."""
 
         def offer(message: bytes) -> bool:
             try:
@@ -282,7 +274,6 @@ class ClientStream(ProduceStream):
         self.stream.offer = offer
 
     async def write(self, request: bytes) -> bool:
-        """See ProduceStream."""
         try:
             if not self.stream.is_free:  # put() has filled it
                 await self.stream.has_room()
@@ -293,37 +284,34 @@ class ClientStream(ProduceStream):
 
     @property
     def is_free(self) -> bool:
-        """See ProduceStream."""
         return self.stream.is_free
 
     def put(self, request: bytes) -> None:
-        """See ProduceStream."""
         self.stream.put(request)
 
     async def feed(self, take: Callable[[Any], None]) -> None:
-        """See ProduceStream: `take` is called in the turn of the event loop in which the response arrives."""
+        """Call `take` with each response, in the loop iteration in which it arrives."""
         await self.stream.feed(lambda message: take(self._decode(message)))
 
     def cancel(self) -> None:
-        """See ResponseStream."""
         self._connection.forget(self._number)
         self.end(lost(self._connection.address, "the stream was cancelled"))
 
     # For the connection.
 
     def arrived(self, message: bytes) -> None:
-        """A message has come."""
+        """Handle a received message."""
         if self._is_accepted is None:
             self.decided(is_accepted=True)
         self.stream.arrived(message)
 
     def end(self, why: QuorumlogError | None) -> None:
-        """The stream is over."""
+        """End the stream, with an error or normally."""
         self.decided(is_accepted=why is None)
         self.stream.close(why)
 
     def decided(self, *, is_accepted: bool) -> None:
-        """The node has let the stream in, or not."""
+        """Record whether the node has accepted the stream."""
         if self._is_accepted is None:
             self._is_accepted = is_accepted
             if self._deciding is not None:

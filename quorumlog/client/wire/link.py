@@ -32,7 +32,7 @@ from quorumlog.proto.wire.frames import VERSION
 log = logging.getLogger("quorumlog.client")
 
 _DIAL_S: Final = 5.0  # with TLS four round trips, while records may fill the link
-_AGAIN_S: Final = 5.0  # after a connection that did not come about
+_AGAIN_S: Final = 5.0  # the delay after a failed connection attempt
 _LATE_S: Final = 0.2  # how long calls wait for the first connection that is being made
 
 
@@ -54,14 +54,12 @@ class WireLink:
         weakref.finalize(self, _abort_all, self._connections, forking.generation()).atexit = False
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
-        """See Link."""
         self._slow.expect_cluster(name, cluster_id)
         self._cluster = (name or "", cluster_id)
         for address, connection in self._connections.items():
             connection.greet(self._hello(address))
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
-        """See Link."""
         path, decode = CALLS[request.DESCRIPTOR.full_name]
         connection = self._connected(target.address)
         if connection is None and (dialling := self._first_dial(target.address)) is not None:
@@ -88,7 +86,6 @@ class WireLink:
         return message
 
     def open_consume(self, target: Target, request: Message) -> ResponseStream:
-        """See Link."""
         path, decode = STREAMS[request.DESCRIPTOR.full_name]
         return self._open(
             target,
@@ -99,17 +96,14 @@ class WireLink:
         )
 
     def open_produce(self, target: Target) -> ProduceStream:
-        """See Link."""
         decode = service_pb2.ProduceResponse.FromString
         return self._open_both_ways(target, Method.PRODUCE_STREAM, decode, self._slow.open_produce)
 
     def open_join(self, target: Target) -> ProduceStream:
-        """See Link."""
         decode = service_pb2.GroupMessage.FromString
         return self._open_both_ways(target, Method.JOIN_GROUP, decode, self._slow.open_join)
 
     async def close(self) -> None:
-        """See Link."""
         self._is_closed = True
         for task in self._dialling.values():
             task.cancel()
@@ -127,7 +121,7 @@ class WireLink:
     # Connections.
 
     def _learn(self, asked: str, status: service_pb2.StatusResponse) -> None:
-        """Note where the nodes have their fast wires. `asked`: the address of the one that answered."""
+        """Record the nodes' fast wire addresses. `asked` is the address of the node that responded."""
         self._slow.learn(status)
         for node in status.nodes:
             # A node may be known by another address than it advertises.
@@ -156,7 +150,10 @@ class WireLink:
         ).SerializeToString()
 
     def _connected(self, address: str) -> ClientConnection | None:
-        """Return the connection to a node; None: there is none yet, and one is being made if it can be."""
+        """Return the open connection to a node.
+
+        If there is none, start connecting if possible and return None.
+        """
         connection = self._connections.get(address)
         if connection is not None and connection.is_open:
             return connection
@@ -166,7 +163,10 @@ class WireLink:
         return None
 
     def _first_dial(self, address: str) -> asyncio.Task[None] | None:
-        """Return the attempt to connect that is worth a moment: the first. Where it fails, others may too."""
+        """Return the first connection attempt, if in progress.
+
+        Calls wait for no later one, as it may fail too.
+        """
         return self._dialling.get(address) if address not in self._not_before_s else None
 
     async def _dial(self, address: str) -> None:
@@ -201,7 +201,7 @@ class WireLink:
         decode: Callable[[bytes], Any],
         slow: Callable[[Target], ProduceStream],
     ) -> ProduceStream:
-        """Open a stream whose requests are written to it."""
+        """Open a bidirectional stream."""
         return self._open(
             target,
             lambda wire: wire.open(method.number, b"", decode, no_forward=target.no_forward),
@@ -232,7 +232,7 @@ class WireLink:
 
 
 class LateStream(ProduceStream):
-    """A stream whose way is chosen with its first use. See ResponseStream and ProduceStream."""
+    """A ResponseStream and ProduceStream that chooses its transport on first use."""
 
     def __init__(self, address: str, choosing: Coroutine[None, None, ProduceStream]) -> None:
         self._address = address
@@ -240,38 +240,30 @@ class LateStream(ProduceStream):
         self._choosing: asyncio.Task[ProduceStream] = asyncio.get_running_loop().create_task(choosing)
 
     async def accepted(self) -> bool:
-        """See ResponseStream."""
         return await (await self._chosen()).accepted()
 
     async def read(self) -> Any | None:
-        """See ResponseStream."""
         return await (await self._chosen()).read()
 
     def offer_to(self, take: Callable[[Any], bool]) -> None:
-        """See ResponseStream."""
         if (chosen := self._ready()) is not None:
             chosen.offer_to(take)
 
     async def write(self, request: bytes) -> bool:
-        """See ProduceStream."""
         return await (await self._chosen()).write(request)
 
     @property
     def is_free(self) -> bool:
-        """See ProduceStream."""
         chosen = self._ready()
         return chosen is not None and chosen.is_free
 
     def put(self, request: bytes) -> None:
-        """See ProduceStream."""
         self._choosing.result().put(request)
 
     async def feed(self, take: Callable[[Any], None]) -> None:
-        """See ProduceStream."""
         await (await self._chosen()).feed(take)
 
     def cancel(self) -> None:
-        """See ResponseStream."""
         if (
             not self._choosing.cancel()
             and not self._choosing.cancelled()

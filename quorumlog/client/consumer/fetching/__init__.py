@@ -1,4 +1,4 @@
-"""Fetching: how records come from the replicas to a consumer's core.
+"""Fetches records from the replicas into a consumer's core.
 
 Readers -> Reader, one per partition -> the replica that ReplicaChoice names
 """

@@ -13,7 +13,8 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import FETCH_BYTES_MAX
 from quorumlog.proto.wire.stream import WINDOW_BYTES
 
-# Streams and fetches that begin at once. Thousands would all time out, and be requested again elsewhere.
+# The limit on streams and fetches that start concurrently. Thousands would all time out, and be retried
+# elsewhere.
 _TURNS: Final = 32
 # A stream that is not read holds memory on its node, which drops it after 30 s by default.
 HOLD_STREAM_S = 10.0
@@ -28,7 +29,7 @@ class Admission:
     """
 
     def __init__(self, core: ConsumerCore[Any, Any], limit: int, fetch_bytes: int) -> None:
-        """`limit`: bytes of the buffer. `fetch_bytes`: of a response, unless one batch is larger."""
+        """`limit` is the buffer size. `fetch_bytes` bounds a response, unless a single batch is larger."""
         self._core = core
         self._limit = limit
         self._fetch_bytes = fetch_bytes
@@ -68,7 +69,7 @@ class Admission:
         return self._core.has_room
 
     async def hold_stream(self) -> bool:
-        """Wait for buffer space. False: the stream has to be closed instead."""
+        """Wait for buffer space. Return False if that takes too long, and the stream must be closed."""
         try:
             async with asyncio.timeout(HOLD_STREAM_S):
                 while self.streams_backlog and not self._core.has_room:

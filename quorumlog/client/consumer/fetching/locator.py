@@ -28,7 +28,7 @@ class Locator:
         self._replicas = replicas
 
     async def partitions_of(self, topic: str, deadline: Deadline) -> list[TopicPartition]:
-        """Return the partitions that the options choose from a topic. Raises UnknownTopic."""
+        """Return the partitions of a topic that the options select. Raises UnknownTopic."""
         numbers: Iterable[int] | None = self._options.partitions
         if numbers is None:
             numbers = range(await self._connection.topics.partitions(topic, fresh=True, deadline=deadline))
@@ -48,7 +48,7 @@ class Locator:
         return found
 
     async def moved(self, cursor: AnyCursor, where: StartAt, deadline: Deadline) -> AnyCursor:
-        """Return a cursor of the same partition that goes on elsewhere. Raises TopicReplaced."""
+        """Return a cursor of the same partition at the position `where`. Raises TopicReplaced."""
         wanted = [(cursor.partition, where)]
         (found,), token = await self._look_up(cursor.topic, wanted, deadline, cursor.topic_id)
         is_certain = where.offset is not None
@@ -59,7 +59,7 @@ class Locator:
         return moved
 
     async def offsets(self, wanted: Mapping[TopicPartition, StartAt]) -> dict[TopicPartition, int]:
-        """Return the offset that each place has in its partition."""
+        """Resolve each requested position to an offset in its partition."""
         found: dict[TopicPartition, int] = {}
         deadline = self._connection.deadline()
         for topic in dict.fromkeys(partition.topic for partition in wanted):
@@ -100,7 +100,7 @@ class Locator:
         found = iter(offsets)
         firsts = [next(found) for _ in numbers]
         lasts = [None if end is None else next(found) for end in ends.values()]
-        if self._options.reverse:  # nothing can be read from behind the end
+        if self._options.reverse:  # a reverse read cannot start after the end
             lasts = [
                 latest if last is None else min(last, latest)
                 for last, latest in zip(lasts, found, strict=True)

@@ -27,14 +27,15 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import readable_encodings
 from quorumlog.proto.deadline import Deadline
 
-# A stream that was open for so long had worked, even if no record came: its loss is a new failure.
+# A stream that stayed open this long counts as healthy, even without records, so its loss is a new failure.
 _WORKED_S = 1.0
-# Between the attempts at a topic that a group is about to lose. Each denial is a line in the audit log.
+# The delay between attempts at a topic that the group is about to lose. Each denial is written to the audit
+# log.
 _TOLERATED_S = 2.0
 
 
 class Fetching:
-    """Shared by the readers of one consumer."""
+    """The state that the readers of one consumer share."""
 
     def __init__(
         self,
@@ -45,14 +46,15 @@ class Fetching:
         max_bytes: int,
         arrived: Callable[[AnyCursor, service_pb2.FetchResponse], None],
     ) -> None:
-        """`max_bytes`: of a response. `arrived` takes in responses."""
+        """`max_bytes` bounds a response. `arrived` is called with each response."""
         self.connection = connection
         self.replicas = replicas
         self.locator = locator
         self.max_bytes = max_bytes
         self.arrived = arrived
         self.admission = admission
-        # Says of a topic and an error that the user is not to get it: the reader tries until it is stopped.
+        # Returns whether to hide a topic's error from the user. If so, the reader retries until it is
+        # stopped.
         self.tolerates: Callable[[str, Exception], bool] = lambda topic, error: False
 
 
@@ -67,11 +69,11 @@ class Reader:
         self._connection = fetching.connection
         self._cursor = cursor
         self._retry = self._new_retry()
-        self._opened_s = math.inf  # when its stream was let in
+        self._opened_s = math.inf  # when its stream was accepted
         self._is_at_tail = False
 
     async def read(self) -> None:
-        """Return when everything up to the cursor's end is fetched. Raises QuorumlogError."""
+        """Fetch everything up to the cursor's end. Raises QuorumlogError."""
         cursor = self._cursor
         is_renewed = False
         while not cursor.exhausted:
@@ -115,7 +117,7 @@ class Reader:
 
     @asynccontextmanager
     async def _turn(self, *, is_fetch: bool) -> AsyncIterator[Deadline]:
-        """Wait for a turn to ask a node. The time of the retries is for nodes: it stands still meanwhile."""
+        """Wait for admission to send a request. This wait does not count against the retry deadline."""
         began_s = time.monotonic()
         async with self._fetching.admission.turn(is_fetch=is_fetch):
             self._retry.deadline_s += time.monotonic() - began_s
@@ -188,7 +190,7 @@ class Reader:
             self._arrived(cursor, response)
 
     def _taken_at_once(self, cursor: Cursor, target: Target, response: service_pb2.FetchResponse) -> bool:
-        """Take a response in the loop turn in which it arrives. False: it has to wait for buffer space."""
+        """Buffer a response in the loop iteration in which it arrives. Return False if the buffer is full."""
         if not self._fetching.admission.admits(response):
             return False
         self._connection.good(target)
@@ -253,13 +255,13 @@ class Readers:
         self._stopping: set[asyncio.Task[None]] = set()
 
     def start(self, cursor: AnyCursor) -> None:
-        """Fetch a partition from its cursor on."""
+        """Start fetching a partition from its cursor."""
         task = asyncio.get_running_loop().create_task(Reader(self._fetching, cursor).read())
         task.add_done_callback(partial(self._done, cursor))
         self._tasks[cursor.topic_partition] = task
 
     def stop(self, partition: TopicPartition) -> None:
-        """Stop a reader. Its end is not awaited: a cancelled caller would leave the partition without one."""
+        """Cancel a reader. It is not awaited, or a cancelled caller could leave the partition unread."""
         task = self._tasks.pop(partition, None)
         if task is not None:
             task.cancel()
@@ -267,7 +269,7 @@ class Readers:
             task.add_done_callback(self._stopping.discard)
 
     async def close(self) -> None:
-        """Stop all, and wait for their end."""
+        """Cancel all readers and wait for them."""
         for partition in list(self._tasks):
             self.stop(partition)
         await asyncio.gather(*self._stopping, return_exceptions=True)

@@ -13,16 +13,17 @@ from quorumlog.proto.deadline import Deadline
 
 _Answer = TypeVar("_Answer")
 
-# The nearest stays so for this long, unless it fails: a measurement costs a few round trips to each node.
+# The nearest node is kept for this long unless it fails, because a measurement costs several round trips per
+# node.
 _MEASURE_AGAIN_S = 60.0
 
 
 class ReplicaChoice:
-    """Chooses a node for each stream when it starts; a running stream stays until its node fails or is stale.
+    """Chooses a node for each new stream. A running stream stays on its node until that fails or is stale.
 
-    None or "any": any node that answers, another one for each consumer. "leader": the node that leads when
-    the stream starts. "nearest": the node with the smallest round trip. Else a node's id or address, and no
-    other.
+    None or "any" selects any responsive node, varying between consumers. "leader" selects the current leader,
+    and "nearest" the node with the shortest round trip. Any other value is the id or address of a specific
+    node.
     """
 
     def __init__(self, connection: Connection, name: str | None) -> None:
@@ -37,9 +38,9 @@ class ReplicaChoice:
     async def read(
         self, attempt: Callable[[Target], Coroutine[Any, Any, _Answer]], deadline: Deadline
     ) -> _Answer:
-        """Make one attempt to read; if any node will do and the first is silent, ask another one too.
+        """Make one attempt at a read, hedged across nodes if any node is acceptable.
 
-        Raises UnknownOption, NoLeader, ConnectionFailed, and what `attempt` raises.
+        Raises UnknownOption, NoLeader, ConnectionFailed, and whatever `attempt` raises.
         """
         return await self._connection.ask(attempt, node=await self.node(deadline), spread=self._spread)
 
@@ -64,7 +65,7 @@ class ReplicaChoice:
         return choose
 
     def failed(self) -> None:
-        """Take note that the chosen node has failed: begin with another one, and measure again."""
+        """Record that the chosen node has failed, so that the next stream chooses again."""
         self._spread += 1
         self._named = self._nearest = ""
 

@@ -42,7 +42,10 @@ class Expressions:
         return [name for name in names if verdicts[name]]
 
     async def _match_in_child(self, names: Sequence[str]) -> bool:
-        """Match names up to the first that takes too long. False: this program cannot start Python."""
+        """Match names in a child process, up to the first that times out.
+
+        Return False if it cannot be started.
+        """
         words, environment = python_child(f"{__package__}.match_names")
         if getattr(sys, "frozen", False) or "python" not in os.path.basename(words[0] or "").lower():
             return False
@@ -78,7 +81,10 @@ class Expressions:
 
 
 async def _line(output: asyncio.StreamReader, timeout_s: float) -> bytes:
-    """Return the next line, or nothing. A program that blocks its event loop must not use up the time."""
+    """Read the child's next line, if it arrives in time.
+
+    Time in which the event loop is blocked does not count.
+    """
     for _ in range(10):
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s / 10):
@@ -87,7 +93,7 @@ async def _line(output: asyncio.StreamReader, timeout_s: float) -> bytes:
 
 
 def _is_quick(expression: re.Pattern[str]) -> bool:
-    """Say whether matching takes at most quadratic time. In doubt it does not."""
+    """Return whether matching is known to take at most quadratic time."""
     text = expression.pattern
     repeats, choices = sum(map(text.count, "*+{")), sum(map(text.count, "?|"))
     has_repeated_group = bool(re.search(r"\)[*+{]", text)) or bool(expression.flags & re.VERBOSE)

@@ -27,14 +27,15 @@ log = logging.getLogger("quorumlog.client")
 
 pb = service_pb2
 
-# Members of a dead leader come back over this time, not all at once.
+# The members of a failed leader rejoin spread over this time, not all at once.
 _RETURN: Final = Backoff(first_s=0.1, most_s=2.0)
 _JOIN_AGAIN: Final = errors.NotLeader, errors.NoLeader, errors.UnknownGroup  # that one expired just now
 _LEAVE_S: Final = 5.0
-_LOOK_S: Final = 0.02  # for a stream to leave by
+_LOOK_S: Final = 0.02  # poll interval while waiting for a stream to leave through
 _LOOK_FOR_TOPICS_S: Final = 10.0  # that match a regular expression
-_TURN_S: Final = 0.05  # a program that never waits lets the event loop have a turn so often
-# While a heartbeat is overdue a turn waits for it: a share of the time since the last turn, with a limit.
+_TURN_S: Final = 0.05  # an application that never awaits yields to the event loop this often
+# While a heartbeat is overdue, a yield waits for it: this share of the time since the last yield, with a
+# limit.
 _TURN_SHARE: Final = 0.1
 _TURN_S_MAX: Final = 0.5
 _READ_S: Final = 0.002  # for the event loop to read what has arrived while it was blocked
@@ -42,36 +43,36 @@ _TICKS: Final = 10  # within a lease, to notice a blocked event loop
 
 
 class Holdings(Protocol):
-    """What a member has of its group's topics."""
+    """What the leader has assigned to a member: partitions, or the jobs of a queue."""
 
     def __bool__(self) -> bool:
-        """Does it have anything?"""
+        """Return whether anything is assigned."""
 
     def say_held(self, join: service_pb2.MemberJoin) -> None:
-        """Say in a join what it has."""
+        """Add the current assignment to a join request."""
 
     async def follow(
         self, message: service_pb2.GroupMessage, begin: Callable[[Coroutine[Any, Any, None]], object]
     ) -> None:
-        """Take what the leader says. `begin`: for work that may take long."""
+        """Handle a message from the leader. `begin` starts a task for work that may take long."""
 
     async def beat(self) -> None:
-        """Do what is due from time to time. Raises QuorumlogError."""
+        """Do the periodic work at each heartbeat. Raises QuorumlogError."""
 
     def disconnected(self) -> None:
-        """The stream has ended; another one follows."""
+        """Handle the end of a stream that will be reopened."""
 
     async def say_last(self, leave: service_pb2.MemberLeave) -> None:
-        """Say what the leader has to know before the member leaves. Raises QuorumlogError."""
+        """Send the final commits or outcomes before the member leaves. Raises QuorumlogError."""
 
     def stop(self) -> Any:
-        """Read nothing more."""
+        """Stop reading."""
 
     async def lose(self) -> None:
-        """Others have everything, or may have it."""
+        """Drop the whole assignment, because other members may own it by now."""
 
     def end(self) -> None:
-        """The membership is over: no stream follows."""
+        """Handle the end of the membership. No further stream will be opened."""
 
 
 H = TypeVar("H", bound=Holdings)
@@ -88,7 +89,7 @@ class Membership(Generic[H]):
         holdings: Callable[[MemberStream], H],
         wake: Callable[[], None],
     ) -> None:
-        """`join`: kind and settings of the group. `wake`: the user's next call has to look at check()."""
+        """`join` has the group's kind and settings. `wake` makes the user's next call run check()."""
         self._connection = connection
         self._options = options
         self._join_as = join
@@ -99,15 +100,15 @@ class Membership(Generic[H]):
         self._stream = MemberStream(connection, options.group, self._lease_s, self._news.put_nowait)
         self.holdings = holdings(self._stream)
         self._subscription = Subscription(connection, options.topics)
-        self._failure: QuorumlogError | None = None  # it has ended for good
+        self._failure: QuorumlogError | None = None  # set after a permanent failure
         self._tasks: dict[asyncio.Task[None], None] = {}  # in the order in which they began
         self._staying: asyncio.Task[None] | None = None
         self._is_closed = False
         self._has_left = False
-        self._asked_s = 0.0  # when the program has asked for records last
+        self._asked_s = 0.0  # when the application last polled
         self._is_waiting = False  # for records
         self._turned_s = 0.0
-        # Returns something else whenever the program has finished a record without a call to the event loop.
+        # Returns a new value whenever the application has finished a record without calling the event loop.
         self.progress: Callable[[], object] = lambda: None
         self._ticked_s = time.monotonic()
         self._last_block = 0.0, 0.0  # of the event loop: when it ended, and its seconds
@@ -134,7 +135,7 @@ class Membership(Generic[H]):
             raise
 
     async def subscribe(self, topics: Sequence[TopicChoice]) -> None:
-        """Read other topics from now on. Raises UnknownTopic, and then nothing has changed."""
+        """Change the subscription. Raises UnknownTopic with nothing changed."""
         subscription = Subscription(self._connection, topics)
         await subscription.check()
         self._subscription = subscription
@@ -142,26 +143,26 @@ class Membership(Generic[H]):
             await self._stream.subscribe(self._join())
 
     def tolerates(self, topic: str, error: Exception) -> bool:
-        """Say whether the reader of a topic waits after this error until the leader takes the topic away."""
+        """Return whether a reader should ignore this error and wait for the leader to revoke the topic."""
         return self._subscription.tolerates(topic, error)
 
     @property
     def is_valid(self) -> bool:
-        """Whether check() would find nothing wrong. For any thread."""
+        """Whether check() would pass. Any thread may call this."""
         return self._failure is None and time.monotonic() <= self._stream.alive_s + self._lease_s
 
     def check(self) -> None:
-        """Raise why the membership has ended, if it has. Nothing more is read after the lease."""
+        """Raise the error that ended the membership, if any. Stop reading if the lease has expired."""
         if self._failure is not None:
             raise self._failure
         if self.holdings and time.monotonic() > self._stream.alive_s + self._lease_s:
             self._warn_of_lost_lease(self._own_fault(self._stream.alive_s) or "the leader is not responding")
-            self._stream.break_off()  # the next one says that it has nothing
+            self._stream.break_off()  # the next stream reports an empty assignment
             self.holdings.stop()
             self._begin(self.holdings.lose())
 
     async def turn(self) -> None:
-        """Let heartbeats go out beside a program that never waits."""
+        """Yield to the event loop, so that heartbeats are sent even if the application never awaits."""
         self._asked_s = now_s = time.monotonic()
         if now_s > self._turned_s + _TURN_S:
             until_s = now_s + min((now_s - self._turned_s) * _TURN_SHARE, _TURN_S_MAX)
@@ -171,12 +172,12 @@ class Membership(Generic[H]):
             self._turned_s = time.monotonic()
 
     def asked(self) -> None:
-        """Note that the program asks for records."""
+        """Record that the application has polled for records."""
         self._asked_s = time.monotonic()
 
     @contextlib.contextmanager
     def waiting(self) -> Iterator[None]:
-        """Note that it waits for some."""
+        """Record that the application is waiting for records."""
         self._is_waiting = True
         try:
             yield
@@ -185,7 +186,10 @@ class Membership(Generic[H]):
             self.asked()
 
     async def close(self) -> None:
-        """Commit what is done, give everything back and leave. A second caller waits for the first."""
+        """Commit the processed records, release the assignment and leave.
+
+        A second caller waits for the first.
+        """
         async with self._closing:
             if self._is_closed:
                 return
@@ -200,7 +204,7 @@ class Membership(Generic[H]):
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _leave(self) -> None:
-        # Without a word others would wait for the end of the lease.
+        # Without an explicit leave, the other members would have to wait for the lease to expire.
         while self.holdings and self._is_coming_back:  # noqa: ASYNC110 - seldom, and not for long
             await asyncio.sleep(_LOOK_S)
         self._has_left = True
@@ -216,11 +220,11 @@ class Membership(Generic[H]):
 
     @property
     def _is_coming_back(self) -> bool:
-        """Has the stream broken, and does another one follow?"""
+        """Whether the stream has broken and is about to be reopened."""
         return not self._stream.is_open and self._staying is not None and not self._staying.done()
 
     async def _stay(self) -> None:
-        """Be a member until the end: open a stream, and another one when it breaks."""
+        """Keep a stream to the leader open until the member leaves, reopening it when it breaks."""
         failures = 0
         while not self._has_left and self._failure is None:
             began_s = time.monotonic()
@@ -232,13 +236,13 @@ class Membership(Generic[H]):
                     return
             self.holdings.disconnected()
             while not self._news.empty():
-                self._news.get_nowait()  # the next stream says it again, with what has changed
+                self._news.get_nowait()  # the next stream resends it, with any changes
             if not self._has_left:
                 failures = 1 if time.monotonic() - began_s > _RETURN.most_s else failures + 1
                 await asyncio.sleep(_RETURN.pause_s(failures, self._connection.random))
 
     async def _run_stream(self) -> None:
-        """Run one stream. A denial is raised only if no fewer topics can be asked for."""
+        """Run one stream. Raise PermissionDenied only if the subscription cannot be narrowed further."""
         join, joins = self._join(), self._stream.joins
         try:
             await self._stream.run(join)
@@ -253,12 +257,12 @@ class Membership(Generic[H]):
                 raise
 
     async def _survives(self, error: QuorumlogError) -> bool:
-        """Return whether to go on after a stream has ended with an error."""
+        """Return whether the membership can continue after a stream has ended with this error."""
         if isinstance(error, errors.UnknownMember):
             if self.holdings and (fault := self._own_fault(time.monotonic() - self._lease_s)):
                 self._warn_of_lost_lease(fault)
             await self.holdings.lose()
-            self._uuid = _drawn(self._connection)  # another member from now on
+            self._uuid = _drawn(self._connection)  # rejoin as a new member
             if error.metadata.get("event") != "replaced":
                 return True
             error = errors.GroupFenced(f"another process has the instance id {self._options.instance_id!r}")
@@ -285,7 +289,7 @@ class Membership(Generic[H]):
         return join
 
     async def _beat(self) -> None:
-        """Say that the process is alive, commit what is done, and notice when no answer comes."""
+        """Send heartbeats, commit the processed records, and detect a leader that stops responding."""
         beat_s = committed_s = time.monotonic()
         interval_s = self._options.commit_interval_ms / 1000
         progress = self.progress()
@@ -358,7 +362,7 @@ class Membership(Generic[H]):
         return task
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """Let no task end in silence: the next call raises its error."""
+        """Store a failed task's error, so that the next call raises it."""
         self._tasks.pop(task, None)
         if task is self._staying:
             self.holdings.end()

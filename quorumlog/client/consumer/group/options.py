@@ -1,4 +1,4 @@
-"""GroupOptions: how a consumer takes part in a group."""
+"""GroupOptions: the consumer group options of a consumer."""
 
 from __future__ import annotations
 
@@ -18,20 +18,21 @@ from quorumlog.proto import entry_pb2
 
 
 class Claim(NamedTuple):
-    """A partition that a consumer gets, for its offset store."""
+    """A newly assigned partition, as passed to an offset store."""
 
-    fence: int  # rises with each owner
-    offset: int  # where the group goes on
-    source: str  # the topic that offsets belong to: a later one of the same name starts from nothing
+    fence: int  # a fencing token, which increases with each owner
+    offset: int  # the group's committed offset
+    source: str  # identifies the topic, so that a recreated one starts afresh
 
 
 class OffsetStore(Protocol):
-    """What a consumer's `offsets` has to do."""
+    """The interface of a consumer's `offsets` argument."""
 
     def claim(self, group: str, claims: Mapping[TopicPartition, Claim]) -> Any:
-        """Keep the fences; return the offsets to go on at, by partition. May be a coroutine function.
+        """Store the fencing tokens, and return the offset to resume at for each partition.
 
-        Raises GroupFenced if a later fence is there. After any other error it is called again.
+        This may be a coroutine function. Raises GroupFenced if a newer token is already stored. After any
+        other error it is retried.
         """
 
 
@@ -45,7 +46,7 @@ _AUTO_COMMIT: Final[dict[str, Commit]] = {"true": "after", "false": "manual"}  #
 
 @dataclass(frozen=True, slots=True)
 class GroupOptions:
-    """See AsyncClient.consumer(). Raises UnknownOption."""
+    """The group options of AsyncClient.consumer(). Raises UnknownOption."""
 
     group: str
     topics: Sequence[TopicChoice]
@@ -78,7 +79,7 @@ class GroupOptions:
             callback(name, getattr(self, name))
 
     def told_of_gap(self, partition: TopicPartition, first: int, after: int) -> None:
-        """Tell the program, or its log, of records that retention took before the group had read them."""
+        """Call `on_gap`, or log a warning, for records that retention deleted before the group read them."""
         place = f"{partition.topic}/{partition.partition}"
         log.warning(
             "group %s: %s: offsets %d to %d were deleted before they were read",
@@ -95,7 +96,7 @@ class GroupOptions:
 
 
 def start_settings(start: StartAt) -> entry_pb2.GroupSettings:
-    """Return the settings of a group that begins there. Raises UnknownOption."""
+    """Return the settings of a new group that begins at `start`. Raises UnknownOption."""
     if start == EARLIEST:
         return entry_pb2.GroupSettings()
     if start == LATEST:

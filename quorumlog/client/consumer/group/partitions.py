@@ -31,7 +31,7 @@ log = logging.getLogger("quorumlog.client")
 
 pb = service_pb2
 
-_LOOK_S: Final = 0.02  # at a record that the user still works on
+_LOOK_S: Final = 0.02  # poll interval while the user is still processing a record
 _CLAIM_AGAIN: Final = Backoff(first_s=0.2, most_s=5.0)  # in the program's own database
 _ASSIGNING_S: Final = 3.0  # a leader gathers members for up to two seconds before it assigns partitions
 _SOUGHT: Final = re.compile(f"{SOUGHT}([0-9]+)")
@@ -41,7 +41,7 @@ _Value = TypeVar("_Value")
 
 
 class DetailedClaim(Claim):
-    """A claim with what overrides a stored offset. Still a tuple of three, for stores that unpack it."""
+    """A Claim with the fields that can override a stored offset. It still unpacks as a 3-tuple."""
 
     sought_at: int = 0  # a stored offset whose fence is lower is older than a seek
     restored_ends: tuple[tuple[int, int], ...] = ()  # fence and offset: see GroupOffset
@@ -50,7 +50,7 @@ class DetailedClaim(Claim):
 class MemberPartitions:
     """Tracks a member's assigned partitions and their committed offsets.
 
-    - A commit names the assignment (grant) of the partition. A seek of the group or a reassignment creates a
+    - A commit names the assignment of the partition. A seek of the group or a reassignment creates a
       newer one, and the commit is refused.
     - Delivered records that can no longer be committed are reported once, by the next commit.
     - No records are delivered while the outcome of a transaction with this consumer's offsets is unknown.
@@ -64,16 +64,16 @@ class MemberPartitions:
         wake: Callable[[], None],
         stream: MemberStream,
     ) -> None:
-        """`wake`: there may be something to read."""
+        """`wake` is called when there may be records to read."""
         self.options = options
         self._connection = connection
         self._reading = reading
         self._stream = stream
         self._wake = wake
-        self._grants: dict[TopicPartition, _Grant] = {}  # that it has
+        self._grants: dict[TopicPartition, _Grant] = {}  # currently owned
         self._committed: dict[TopicPartition, int] = {}
         self._landed: dict[tuple[int, int], tuple[int, int]] = {}  # by transactions: place -> grant, offset
-        self._returning: dict[TopicPartition, _Grant] = {}  # that it gives back
+        self._returning: dict[TopicPartition, _Grant] = {}  # being released
         self._abandoned: set[TopicPartition] = set()  # lost, with records that the user did not commit
         self._outcome: Callable[[], Awaitable[bool]] | None = None  # of a transaction: see failed()
         self._calling = asyncio.Lock()  # one callback at a time
@@ -88,13 +88,11 @@ class MemberPartitions:
     # For the membership.
 
     def say_held(self, join: service_pb2.MemberJoin) -> None:
-        """See Holdings."""
         join.held.extend(self.grants)
 
     async def follow(
         self, message: service_pb2.GroupMessage, begin: Callable[[Coroutine[Any, Any, None]], object]
     ) -> None:
-        """See Holdings."""
         kind = message.WhichOneof("message")
         if kind == "give":
             await self.take(message.give)
@@ -104,7 +102,7 @@ class MemberPartitions:
             await self.lose(places(message.lost))
 
     async def beat(self) -> None:
-        """See Holdings: commit what is done, if there is any news."""
+        """Commit the processed records, if there are new ones."""
         if self.options.commit == "after":
             offsets = self._news(self._reading.done(self._read))
             with self._settling(offsets, alone=True):
@@ -117,12 +115,12 @@ class MemberPartitions:
         """See Holdings."""
 
     async def say_last(self, leave: service_pb2.MemberLeave) -> None:
-        """See Holdings: what is done is committed together with the end."""
+        """Commit the processed records in the same message that leaves the group."""
         leave.offsets.extend(self.last_commits())
 
     @property
     def grants(self) -> list[service_pb2.GroupOffset]:
-        """The grants that it reads by. The leader gives the others again."""
+        """The assignments in use. The leader sends any others again."""
         return [self._grants[partition] for partition in self._read]
 
     @property
@@ -133,14 +131,14 @@ class MemberPartitions:
 
     @property
     def _read(self) -> Collection[TopicPartition]:
-        """The partitions whose positions count: none between a fenced save and the rewind."""
+        """The partitions whose positions are valid. There are none between a fenced save and the rewind."""
         return () if self._is_undone else self._reading.partitions & self._grants.keys()
 
     def _is_read(self, partition: TopicPartition) -> bool:
         return not self._is_undone and partition in self._grants and partition in self._reading.partitions
 
     async def is_idle(self) -> bool:
-        """Have the leader confirm that no record is on its way to this consumer. Raises Unavailable."""
+        """Ask the leader to confirm that this consumer has nothing left to read. Raises Unavailable."""
         request = pb.DescribeGroupRequest(group=self.options.group, consistency=pb.CONSISTENCY_LINEARIZABLE)
         partitions = (await self._connection.call(request)).partitions
         since_s = asyncio.get_running_loop().time() - self._stream.joined_s
@@ -159,32 +157,32 @@ class MemberPartitions:
                 return False
         return True
 
-    # Coming and going.
+    # Assignment and revocation.
 
     async def take(self, given: service_pb2.PartitionsGiven) -> None:
-        """Read the partitions that the leader gives."""
+        """Start reading the partitions that the leader has assigned."""
         grants = dict(zip(places(given), given.partitions, strict=True))
         token = Token(given.token)
         if self.options.offsets is not None and not await self._claim(self.options.offsets, grants):
             return
         for grant in grants.values():
             granted_at, landed = self._landed.get((grant.topic_id, grant.partition), (0, 0))
-            if granted_at == grant.granted_at:  # it was given again when the leader did not know of that yet
+            if granted_at == grant.granted_at:  # a repeat: the leader had not yet seen this assignment
                 grant.offset = max(grant.offset, landed)
-        self._abandon(grants)  # the group was moved
+        self._abandon(grants)  # the group's offsets were reset
         self._reading.add(given.partitions, token)
         self._grants |= grants
         self._committed |= {partition: grant.offset for partition, grant in grants.items()}
         await self._call(self.options.on_assigned, grants)
-        # The callback may have taken long: some may be lost, or given again.
+        # The callback may have been slow: some partitions may have been lost or reassigned since.
         self._reading.start(_kept(grants, self._grants))
         self._wake()
 
     async def _claim(self, store: OffsetStore, grants: Mapping[TopicPartition, _Grant]) -> bool:
-        """Begin where the program's own database says. False: the partitions are another's by now."""
+        """Resume at the offsets in the offset store. Return False if another consumer owns the partitions."""
         self._reading.hold(grants)
         while self._reading.is_in_hand(grants):  # noqa: ASYNC110
-            await asyncio.sleep(_LOOK_S)  # what the user has in hand is saved under the grant before
+            await asyncio.sleep(_LOOK_S)  # records in flight are saved under the previous assignment
         claims = {partition: _claim_of(grant) for partition, grant in grants.items()}
         failures = 0
         while True:
@@ -201,7 +199,7 @@ class MemberPartitions:
                 fences = {partition: claim.fence for partition, claim in claims.items()}
                 with suppress(errors.Unavailable, errors.PermissionDenied):
                     await history.check_refusal(self._connection, self.options.group, fences)
-                self._stream.break_off()  # on the next one the leader says who has them
+                self._stream.break_off()  # on the next stream, the leader reports the owners
                 return False
             except Exception as error:  # noqa: BLE001 - whatever the driver raises
                 failures += 1
@@ -218,7 +216,7 @@ class MemberPartitions:
         return True
 
     async def give_back(self, partitions: Iterable[TopicPartition]) -> None:
-        """Finish the records that the user works on, commit, and let the partitions go."""
+        """Wait for the records in flight, commit, and release the partitions."""
         grants = {each: self._grants[each] for each in partitions if each in self._grants}
         grants = {each: grant for each, grant in grants.items() if self._returning.get(each) is not grant}
         self._returning |= grants
@@ -238,20 +236,20 @@ class MemberPartitions:
         except QuorumlogError as error:
             log.debug("group %s: failed to release partitions: %s", self.options.group, error)
             self._reading.end(_kept(grants, self._grants))
-            self._stream.break_off()  # on the next one the leader says what has become of them
+            self._stream.break_off()  # on the next stream, the leader reports their state
         finally:
             for partition in _kept(grants, self._returning):
                 del self._returning[partition]
 
     def stop(self, partitions: Iterable[TopicPartition] | None = None) -> list[TopicPartition]:
-        """Read nothing more of these, or of all; return what lose() is to be told."""
+        """Stop reading these partitions (default: all), and return them for lose()."""
         lost = list(self._grants if partitions is None else partitions)
         self._abandon(lost)
         self._reading.end(lost)
         return lost
 
     async def lose(self, partitions: Iterable[TopicPartition] | None = None) -> None:
-        """Others have these partitions, or all, or may have them: nothing of them counts any more."""
+        """Drop these partitions (default: all) without committing, because others may own them by now."""
         lost = self.stop(partitions)
         held = [partition for partition in lost if self._grants.pop(partition, None) is not None]
         await self._call(self.options.on_lost, held)
@@ -263,16 +261,16 @@ class MemberPartitions:
         return self._last_commits(self._read)
 
     def _last_commits(self, partitions: Collection[TopicPartition]) -> list[_Grant]:
-        """Return where another consumer begins if this one lets go now."""
+        """Return the offsets at which the next owner should begin if the partitions are released now."""
         offsets = self._committed  # not looked at for "manual"
         if self.options.commit == "after" and not self._is_undone:
             offsets = self._reading.done(partitions)
         elif self.options.commit == "before" and not self._is_undone:
-            offsets = self._reading.positions(partitions)  # more may have been counted than the user has got
+            offsets = self._reading.positions(partitions)  # the count may exceed what the user has received
         return [_commit_of(self._grants[partition], offsets[partition]) for partition in partitions]
 
     def _abandon(self, partitions: Iterable[TopicPartition]) -> None:
-        """Take note of partitions whose records the user has got, and can commit no more."""
+        """Record the partitions whose delivered records can no longer be committed."""
         if self.options.commit == "manual":
             self._abandoned |= self._news(self.positions_in(partitions)).keys()
 
@@ -292,14 +290,14 @@ class MemberPartitions:
     # Commits.
 
     async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
-        """Commit these offsets, or everything that the user has got, also while the leader changes.
+        """Commit `offsets`, or all delivered records, retrying across leader changes.
 
-        Raises GroupFenced, Unavailable, OutcomeUnknown, ...
+        Raises GroupFenced, Unavailable, OutcomeUnknown and others.
         """
         if offsets is None:
             self._check_abandoned()
             offsets = self._reading.positions(self._read)
-        # A repeat names the same grants: if the group was sent back meanwhile, it must not undo that.
+        # A retry names the same assignments, so that it cannot undo a reset of the group's offsets.
         grants = {partition: self._grant(partition) for partition in offsets}
         deadline_s = time.monotonic() + self._connection.options.request_timeout_ms / 1000
         retry = Retry(deadline_s, self._connection.random)
@@ -324,7 +322,7 @@ class MemberPartitions:
         *,
         is_explicit: bool = False,
     ) -> None:
-        """Try once. `is_explicit`: the program has asked for it."""
+        """Make one attempt to commit. `is_explicit` is set if the application requested it."""
         if not grants:
             return
         await self._stream.commit(
@@ -341,7 +339,7 @@ class MemberPartitions:
     def _settling(
         self, offsets: Mapping[TopicPartition, int], *, alone: bool = False
     ) -> AbstractContextManager[None]:
-        """Return the span of a commit, if the program makes spans."""
+        """Return the span of a commit, if tracing is enabled."""
         tracing = self._connection.tracing
         if tracing is None or not offsets:
             return nullcontext()
@@ -349,9 +347,9 @@ class MemberPartitions:
         return tracing.settling("commit", topics, self.options.group, alone=alone)
 
     async def sought(self, partition: TopicPartition, before: int) -> None:
-        """The user goes on elsewhere, and with it the group. Raises GroupFenced, InvalidRequest, Unavailable.
+        """Commit the position after a seek. Raises GroupFenced, InvalidRequest, Unavailable.
 
-        `before`: the position to go back to if that fails.
+        If that fails, the consumer returns to the position `before`.
         """
         grant = self._grants.get(partition)
         self._reading.moved(partition)
@@ -365,16 +363,16 @@ class MemberPartitions:
             raise
 
     def positions(self) -> dict[TopicPartition, tuple[_Grant, int]]:
-        """Return where the user is, for given_out()."""
+        """Return the current positions, for `given_out`."""
         if self.options.commit != "before":
             return {}
         return {each: (self._grants[each], at) for each, at in self._reading.positions(self._read).items()}
 
     async def given_out(self, before: Mapping[TopicPartition, tuple[_Grant, int]]) -> None:
-        """Take note that records go to the user. With commit="before" they count from now on.
+        """Record that records are being delivered. With commit="before", commit them now.
 
-        `before`: the positions before they were taken. Raises GroupFenced, Unavailable, ...: then the user
-        does not get them, and may come back for them.
+        `before` has the positions before the records were taken. Raises GroupFenced, Unavailable and others;
+        the records are then not delivered, and the user may poll again.
         """
         if self.options.commit != "before":
             return
@@ -387,13 +385,13 @@ class MemberPartitions:
             raise
 
     async def committed(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int | None]:
-        """Return where the group goes on: in these, or in those that this consumer has."""
+        """Return the committed offsets of these partitions, by default the assigned ones."""
         if self._grants.keys() >= set(partitions):
             return {partition: self._committed[partition] for partition in partitions or self._grants}
         return await self._asked(partitions)
 
     async def _asked(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int | None]:
-        """Ask the cluster where the group goes on."""
+        """Fetch the group's committed offsets from the cluster."""
         request = pb.DescribeGroupRequest(
             group=self.options.group,
             topics={partition.topic for partition in partitions},
@@ -410,7 +408,7 @@ class MemberPartitions:
         return {each: end for each, end in offsets.items() if end != self._committed.get(each)}
 
     def _check_abandoned(self) -> None:
-        """Raise GroupFenced, once, if records of the user count for another consumer by now."""
+        """Raise GroupFenced, once, if delivered records now belong to another consumer."""
         abandoned, self._abandoned = sorted(self._abandoned), set()
         if abandoned:
             names = ", ".join(f"{each.topic}/{each.partition}" for each in abandoned[:5])
@@ -426,7 +424,7 @@ class MemberPartitions:
     # Transactions with the offsets of this consumer.
 
     def committed_under(self, fences: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
-        """Return the committed offsets of the partitions that it still reads by these grants."""
+        """Return the committed offsets of the partitions that still have these fencing tokens."""
         return {
             partition: self._committed[partition]
             for partition, fence in fences.items()
@@ -434,11 +432,11 @@ class MemberPartitions:
         }
 
     def may_keep(self, fences: Mapping[TopicPartition, int]) -> bool:
-        """Say whether it still has all these grants, and is asked to give none of them back."""
+        """Return whether all these fencing tokens are current, and no partition is being revoked."""
         return len(self.committed_under(fences)) == len(fences) and self._returning.keys().isdisjoint(fences)
 
     async def can_read(self, fences: Mapping[TopicPartition, int]) -> bool:
-        """Say whether the topics of these grants still exist and may be read. Raises Unavailable."""
+        """Return whether these partitions' topics still exist and are readable. Raises Unavailable."""
         if len(self.committed_under(fences)) < len(fences):
             return False
         for topic, topic_id in {each.topic: self._grants[each].topic_id for each in fences}.items():
@@ -447,17 +445,17 @@ class MemberPartitions:
         return True
 
     def positions_in(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return the offset behind the last record that the user has got, in those of these that it reads."""
+        """Return the offset after the last delivered record in each of these that is assigned."""
         return self._reading.positions(filter(self._is_read, partitions))
 
     async def commit_gaps(self) -> None:
-        """Commit the offsets without records that it has passed. The user has no uncommitted record."""
+        """Commit past offsets that have no records. All delivered records must already be committed."""
         if offsets := self._news(self.positions_in(self._grants)):
             with suppress(errors.GroupFenced, errors.OutcomeUnknown):
                 await self.commit(offsets)
 
     def rewind(self, partitions: Iterable[TopicPartition]) -> None:
-        """Give the user the uncommitted records of these again."""
+        """Redeliver the uncommitted records of these partitions."""
         for partition, position in self.positions_in(partitions).items():
             if position != self._committed[partition]:
                 self._reading.go_back(partition, self._committed[partition])
@@ -465,9 +463,10 @@ class MemberPartitions:
     def for_transaction(
         self, offsets: Mapping[TopicPartition, int] | None = None
     ) -> service_pb2.GroupCommit | None:
-        """Return a commit of everything that the user has got; None: nothing is new. Raises GroupFenced.
+        """Return a commit of all delivered records, or None if there are no new ones. Raises GroupFenced.
 
-        `offsets`: commit these instead. The caller has just got their partitions from committed_under().
+        If `offsets` is given, commit those instead. Their partitions must come from a recent
+        committed_under().
         """
         if offsets is None:
             self._check_abandoned()
@@ -482,7 +481,7 @@ class MemberPartitions:
         )
 
     def landed(self, commit: service_pb2.GroupCommit | None) -> None:
-        """A transaction has committed these."""
+        """Record the offsets that a transaction has committed."""
         self._outcome = None
         found = {} if commit is None else {_key(offset): offset.offset for offset in commit.offsets}
         self._landed |= {(topic, number): (at, offset) for (topic, number, at), offset in found.items()}
@@ -492,10 +491,10 @@ class MemberPartitions:
                 continue
             self._committed[partition] = offset
             if self._is_read(partition) and self._reading.position(partition) < offset:
-                self._reading.go_back(partition, offset)  # it was lost meanwhile, and given again
+                self._reading.go_back(partition, offset)  # it was lost and reassigned meanwhile
 
     def failed(self, outcome: Callable[[], Awaitable[bool]] | None) -> None:
-        """A transaction was not applied: the user gets its records again. `outcome`: it may have been."""
+        """Redeliver the records of a failed transaction. If its outcome is unknown, `outcome` resolves it."""
         self._outcome = outcome
         if outcome is None:  # the records of lost partitions have failed with it: the next commit has none
             self._abandoned.clear()
@@ -504,15 +503,15 @@ class MemberPartitions:
             self._reading.go_back(partition, offset)
 
     def _undone(self) -> None:
-        """Rewind to the offset store before anything more is given out. Any thread may call it."""
+        """Request a rewind to the offset store before the next delivery. Any thread may call this."""
         self._is_undone = True
         self._reading.withdraw()
 
     async def settle(self) -> None:
-        """Learn what became of the last transaction, before anything more is given out."""
+        """Resolve the outcome of the last transaction. Call this before delivering more records."""
         if self._is_undone:
             self._is_undone = False
-            self._stream.break_off()  # the leader gives the partitions again, and they are claimed again
+            self._stream.break_off()  # the leader reassigns the partitions, and they are claimed again
             await self.lose()
         outcome = self._outcome
         if outcome is None:
@@ -535,7 +534,7 @@ def places(given: service_pb2.PartitionsGiven) -> list[TopicPartition]:
 def _kept(
     grants: Mapping[TopicPartition, _Value], present: Mapping[TopicPartition, _Value]
 ) -> list[TopicPartition]:
-    """Return the partitions that are still there by the same grant."""
+    """Return the partitions that still have the same assignment."""
     return [partition for partition, grant in grants.items() if present.get(partition) is grant]
 
 
@@ -553,7 +552,7 @@ def _claim_of(grant: _Grant) -> Claim:
 
 
 def _commit_of(grant: _Grant, offset: int) -> _Grant:
-    """Return an offset as a member commits it."""
+    """Return the protobuf message that commits an offset under an assignment."""
     return pb.GroupOffset(
         topic_id=grant.topic_id, partition=grant.partition, offset=offset, granted_at=grant.granted_at
     )

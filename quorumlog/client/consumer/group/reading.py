@@ -26,16 +26,17 @@ class GroupReading:
         self._follow = follow
         self._on_gap = on_gap
         self._halted: set[TopicPartition] = set()  # by hold(), not by the user
-        self._before: dict[TopicPartition, object] = {}  # what the user had in hand when it came here
+        # The delivery in flight when the position last changed.
+        self._before: dict[TopicPartition, object] = {}
         self._confirmed: dict[TopicPartition, int] = {}  # by an explicit commit, which is evidence, too
 
     @property
     def partitions(self) -> Collection[TopicPartition]:
-        """The partitions that it has."""
+        """The assigned partitions."""
         return self._core.cursors.keys()
 
     def add(self, given: Iterable[service_pb2.GroupOffset], token: Token) -> None:
-        """Have partitions, at their offsets, and fetch nothing of them before start()."""
+        """Assign partitions at their offsets, but do not fetch them until start()."""
         for each in given:
             cursor = Cursor(each.topic, each.partition, each.offset, on_gap=self._on_gap)
             cursor.topic_id, cursor.token, cursor.fence = each.topic_id, token, each.granted_at
@@ -48,13 +49,13 @@ class GroupReading:
             self.moved(cursor.topic_partition)
 
     def start(self, partitions: Iterable[TopicPartition]) -> None:
-        """Read these, except for those that the user has paused."""
+        """Start fetching these partitions, except those that the user has paused."""
         for partition in partitions:
             self._core.start(partition)
         self._follow()
 
     def hold(self, partitions: Iterable[TopicPartition]) -> None:
-        """Give no more records of these; the positions stay."""
+        """Stop delivering records of these partitions, but keep their positions."""
         for partition in [each for each in partitions if each in self._core.cursors]:
             if partition not in self._core.paused:
                 self._halted.add(partition)
@@ -62,14 +63,14 @@ class GroupReading:
         self._follow()
 
     def end(self, partitions: Iterable[TopicPartition]) -> None:
-        """Have these no more."""
+        """Unassign these partitions."""
         for each in self._core.revoke([each for each in partitions if each in self._core.cursors]):
             self._before.pop(each, None)  # it may hold a whole batch
             self._confirmed.pop(each, None)
         self._follow()
 
     def go_back(self, partition: TopicPartition, offset: int) -> None:
-        """Give the user the records from an offset on, again if need be; nothing stays in the handover."""
+        """Deliver a partition from `offset`, even if records repeat, and clear it from the handover."""
         if partition in self._core.cursors:
             self._core.seek(self._core.cursors[partition].at(offset))
             self._follow()
@@ -79,22 +80,22 @@ class GroupReading:
         self._core.handover.records = deque()
 
     def moved(self, partition: TopicPartition) -> None:
-        """The position is another: what the user has in hand does not count there any more."""
+        """Record a change of position, after which the delivery in flight no longer counts for it."""
         self._before[partition] = self._core.handover.given
         self._confirmed.pop(partition, None)
 
     def confirm(self, offsets: Mapping[TopicPartition, int]) -> None:
-        """The user has committed these: the records before them are done, also within a batch."""
+        """Record an explicit commit: the records before these offsets are processed, even within a batch."""
         self._confirmed.update(offsets)
 
     def is_in_hand(self, partitions: Iterable[TopicPartition]) -> bool:
-        """Does the user work on a record of one of these partitions?"""
+        """Return whether the user is processing a record from one of these partitions."""
         return not _first_offsets(self._core.handover.given).keys().isdisjoint(partitions)
 
     def done(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return the offset of each partition up to which all records are done.
+        """Return the offset in each partition up to which all records are processed.
 
-        The user may be on another thread: whatever happens after the first look only makes it less.
+        The user may be on another thread. A concurrent change can only make the result lower, which is safe.
         """
         offsets = self.positions(partitions)
         given = self._core.handover.given
@@ -110,17 +111,17 @@ class GroupReading:
         return {each: waiting[each] if each in waiting else taken(each) for each in partitions}
 
     def position(self, partition: TopicPartition) -> int:
-        """Return the offset behind the last record that the user has got."""
+        """Return the offset after the last delivered record."""
         return self._core.position(partition)
 
     def fetched(self, partition: TopicPartition) -> int:
-        """Return the offset behind the last record that has arrived."""
+        """Return the offset after the last fetched record."""
         cursor = self._core.cursors[partition]
         assert isinstance(cursor, Cursor), "a group reads forwards"
         return cursor.fetched
 
     def taken(self, partition: TopicPartition) -> int:
-        """Return the offset behind the last record that the user has got, or gets next."""
+        """Return the offset after the last record that is delivered or in the handover."""
         return self._core.taken(partition)
 
 

@@ -16,7 +16,7 @@ from quorumlog.proto import service_pb2
 
 pb = service_pb2
 
-LATE_S: Final = 0.05  # a timer that fires so much too late shows that the event loop was blocked
+LATE_S: Final = 0.05  # a timer that fires this late shows that the event loop was blocked
 
 
 class MemberStream:
@@ -29,8 +29,8 @@ class MemberStream:
         lease_s: float,
         take: Callable[[service_pb2.GroupMessage], None],
     ) -> None:
-        """`take` is given what concerns partitions."""
-        self.welcome = asyncio.Event()  # the leader has let the member in, once
+        """`take` is called with each message about the assignment."""
+        self.welcome = asyncio.Event()  # set when the leader first accepts the member
         self.group_id = self.member_id = 0
         self.heartbeat_s = lease_s / 3
         self.alive_s = time.monotonic()  # when the last heartbeat that was answered was sent
@@ -41,21 +41,21 @@ class MemberStream:
         self._lease_s = lease_s
         self._take = take
         self._open: ProduceStream | None = None
-        self._silence: asyncio.Timeout | None = None  # ends a stream on which nothing comes
+        self._silence: asyncio.Timeout | None = None  # the timeout that ends an idle stream
         self._timer: asyncio.TimerHandle | None = None  # makes it expire
         self._is_broken_off = False
-        self._beats: deque[float] = deque()  # when those were sent that are not answered yet
+        self._beats: deque[float] = deque()  # send times of the unacknowledged heartbeats
         self._saying = asyncio.Lock()
         self._commits: dict[int, asyncio.Future[service_pb2.MemberCommitted]] = {}
         self._next_number = 1
 
     @property
     def is_open(self) -> bool:
-        """Is the member in touch with the leader?"""
+        """Whether the member is connected to the leader."""
         return self._open is not None
 
     async def run(self, join: service_pb2.MemberJoin) -> None:
-        """Join, and take what comes until the leader ends the stream. Raises QuorumlogError."""
+        """Join, and handle messages until the leader ends the stream. Raises QuorumlogError."""
         target = self._connection.endpoints.for_write(time.monotonic(), self._connection.options.route)
         stream = self._connection.open_join(target)
         try:
@@ -93,13 +93,13 @@ class MemberStream:
         self._is_broken_off = True
 
     async def subscribe(self, join: service_pb2.MemberJoin) -> None:
-        """Read other topics from now on. Raises Unavailable: the next stream begins with them."""
+        """Change the subscription. If this raises Unavailable, the next stream will carry the change."""
         await self.say(pb.MemberMessage(join=join))
 
     async def beat(self, busy_s: float) -> None:
-        """Send a heartbeat, if there is a stream. Raises Unavailable.
+        """Send a heartbeat if the stream is open. Raises Unavailable.
 
-        `busy_s`: for so long the program has not asked for records.
+        `busy_s` is the time since the application last polled.
         """
         if self._open is not None:
             self._beats.append(time.monotonic())
@@ -108,9 +108,9 @@ class MemberStream:
     async def commit(
         self, offsets: Iterable[service_pb2.GroupOffset], *, release: bool = False, keep: bool = False
     ) -> None:
-        """Have offsets committed. Raises GroupFenced, Unavailable, OutcomeUnknown.
+        """Commit offsets. Raises GroupFenced, Unavailable, OutcomeUnknown.
 
-        `release`: and give the partitions back. `keep`: do only that.
+        `release` also releases the partitions. With `keep`, the committed offsets stay unchanged.
         """
         number, self._next_number = self._next_number, self._next_number + 1
         commit = pb.MemberCommit(number=number, release=release, keep=keep, offsets=offsets)
@@ -132,16 +132,17 @@ class MemberStream:
 
     @property
     def _patience_s(self) -> float:
-        """Half of the lease is left for another way to the leader."""
+        """The stream's idle timeout, which leaves half of the lease for reconnecting to the leader."""
         return self._lease_s / 2
 
     def _wait_for(self, seconds: float, *, may_extend: bool = True) -> None:
-        """End the stream if nothing comes for so long."""
+        """End the stream if no message arrives within `seconds`."""
         loop = asyncio.get_running_loop()
         due_s = loop.time() + seconds
 
         def expire() -> None:
-            if may_extend and loop.time() > due_s + LATE_S:  # the silence may be this process's own
+            # A blocked event loop may have caused the silence.
+            if may_extend and loop.time() > due_s + LATE_S:
                 self._wait_for(self._patience_s / 3, may_extend=False)
             else:
                 self.break_off()
@@ -170,5 +171,5 @@ class MemberStream:
         for waiting in self._commits.values():
             if not waiting.done():
                 waiting.set_exception(errors.OutcomeUnknown("the connection to the leader was lost"))
-                waiting.exception()  # it may be that no one waits any more
+                waiting.exception()  # mark it retrieved: its caller may be gone
         stream.cancel()

@@ -34,7 +34,7 @@ def check_choice(value: object) -> None:
 async def why_unreadable(
     connection: Connection, topic: str, topic_id: int = 0
 ) -> PermissionDenied | UnknownTopic | None:
-    """Ask the leader whether this client can read a topic; None: it can. Raises Unavailable."""
+    """Ask the leader why this client cannot read a topic. Return None if it can. Raises Unavailable."""
     request = service_pb2.ListOffsetsRequest(
         topic=topic, topic_id=topic_id, consistency=service_pb2.CONSISTENCY_LINEARIZABLE
     )
@@ -75,13 +75,13 @@ class Subscription:
         return list(dict.fromkeys([*self._named, *self._matching]))
 
     async def check(self) -> None:
-        """Raise UnknownTopic if a topic is named that does not exist."""
+        """Raise UnknownTopic if an explicitly named topic does not exist."""
         for topic in self._named:
             await self._connection.topics.partitions(topic, fresh=True)
         await self.refresh()
 
     def tolerates(self, topic: str, error: Exception) -> bool:
-        """Say whether reading continues without a topic that was deleted or denied: it only matched."""
+        """Return whether reading continues without a deleted or denied topic, because it was only matched."""
         if topic in self._named or not isinstance(error, PermissionDenied | UnknownTopic):
             return False
         if topic not in self._reported:
@@ -90,10 +90,10 @@ class Subscription:
         return True
 
     async def narrow(self, *, with_patterns: bool, is_new: bool) -> None:
-        """Leave out the matching topics that this client may not read. Raises Unavailable.
+        """Exclude the matching topics that this client may not read. Raises Unavailable.
 
-        `with_patterns`: also match patterns here from now on; for a member that `is_new`, only if that
-        leaves it a topic.
+        `with_patterns` also moves pattern matching to the client. For a member that `is_new`, that happens
+        only if at least one topic remains.
         """
         async with self._refreshing:
             patterns = self.patterns if with_patterns else []
@@ -105,13 +105,13 @@ class Subscription:
                 self.patterns, self._matcher = [], matcher
 
     async def refresh(self) -> bool:
-        """Find the topics that match an expression; return whether they are others than before."""
+        """Match the expressions against the current topics, and return whether the result has changed."""
         async with self._refreshing:
             self._reported &= self._denied
             return await self._match(self._matcher, check_all=False)
 
     async def _match(self, matcher: Expressions, *, check_all: bool) -> bool:
-        """`check_all`: ask for each topic whether it may be read, not only for those denied before."""
+        """Match the topics. With `check_all`, check access to each, not only to those denied before."""
         if not matcher.expressions:
             return False
         # An older state could lack a topic, and its partitions would be given back.
