@@ -37,7 +37,7 @@ def check_topics(backup: Backup, state: entry_pb2.StateSnapshot) -> None:
 
 
 def check(backup: Backup, target: Target, report: Callable[[int, str], None]) -> None:
-    """Verify a whole backup. `report` gets the bytes so far. Raises BackupError, OSError."""
+    """Verify a whole backup, calling `report` with the bytes read so far. Raises BackupError, OSError."""
     done = 0
     for file in backup.files:
         check_file(file, target.pieces(file.name))

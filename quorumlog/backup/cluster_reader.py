@@ -45,7 +45,7 @@ class ClusterReader:
 
     @asynccontextmanager
     async def lease(self) -> AsyncIterator[None]:
-        """Have the leader postpone retention and compaction, from the next snapshot on."""
+        """Take a lease that makes the leader postpone retention and compaction, from the next snapshot on."""
         self._lease_id = 1 + secrets.randbits(63)
         renewing = asyncio.create_task(self._renew())
         try:
@@ -68,7 +68,7 @@ class ClusterReader:
                     await self._find_leader()
 
     async def _step(self, step: service_pb2.LeaseStep) -> service_pb2.StatePiece:
-        """Renew or release the lease. A failure only loses it."""
+        """Renew or release the lease. On failure the lease is lost, but the backup continues."""
         piece = None
         if self._leader.address:
             request = service_pb2.ReadStateRequest(
@@ -88,7 +88,7 @@ class ClusterReader:
         return piece or service_pb2.StatePiece()
 
     async def _find_leader(self) -> str:
-        """Return the cluster's name."""
+        """Locate the leader, and return the cluster's name."""
         status = await self._client.status()
         if not status.leader_id:
             raise errors.NoLeader("a backup needs a leader, and the cluster has none")

@@ -12,7 +12,7 @@ from typing import Any, Final
 from quorumlog.proto.checksum import crc32c
 
 FORMAT: Final = 2  # format 1 has no checksum
-MERGED_FORMAT: Final = 3  # the same fields; it makes releases that cannot read feature level 4 refuse
+MERGED_FORMAT: Final = 3  # the same fields as format 2; releases without feature level 4 reject it
 ID: Final = re.compile(r"\d{8}T\d{9}Z")
 FILES: Final = "files"
 
@@ -32,7 +32,7 @@ class BackupFile:
 
     @property
     def name(self) -> str:
-        """Its name in the target."""
+        """The file's name in the target."""
         return f"{FILES}/{self.sum:020}.{self.suffix}"
 
 

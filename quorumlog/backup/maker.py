@@ -74,9 +74,10 @@ class BackupMaker:
         is_full: bool = False,
         warn: Callable[[str], None] = lambda problem: None,
     ) -> None:
-        """`bytes_per_s` limits reading, unless it is 0. `report` gets the bytes read so far, and the topic.
+        """`bytes_per_s` limits the read rate; 0 means no limit. `is_full` disables the reuse of files.
 
-        `is_full` disables reuse. `warn` gets the reason whenever the backup waits or retries.
+        `report` is called with the bytes read so far and the topic, and `warn` with the reason for each wait
+        or retry.
         """
         self._source = source
         self._target = target
@@ -88,7 +89,7 @@ class BackupMaker:
         self._began_s = asyncio.get_running_loop().time()
         self._intact: set[str] = set()  # files in the target that this backup has checked or written
         self._writes: deque[tuple[asyncio.Future[None], int]] = deque()  # in flight, with their sizes
-        self._copied: dict[int, BackupTopic] = {}  # by the attempt before
+        self._copied: dict[int, BackupTopic] = {}  # by the previous attempt
         self._urgent: set[int] = set()  # topics that retention has overtaken: they are read first
         self._sizes: dict[str, int] = {}  # of the files in the target, as listed
         self._rotation: Rotation | None = None
@@ -204,7 +205,7 @@ class BackupMaker:
         return file
 
     def _prepare_reuse(self, backup: Backup) -> dict[int, BackupTopic]:
-        """Return the topics to build on; list their files, and choose those to reread."""
+        """Return the topics to build on, list their files, and choose which of those to reread."""
         known = self._known_topics(backup)
         if known:
             self._sizes = self._target.sizes(FILES)

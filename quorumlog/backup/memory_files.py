@@ -1,4 +1,4 @@
-"""MemoryFiles: archive files on their way to or from a target, so that no temporary disk space is needed."""
+"""MemoryFiles: holds archive files in memory during a transfer, so that no temporary disk space is needed."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from quorumlog.backup.rotation import ROTATION
 from quorumlog.backup.target import Target
 
 _TEMPORARY: Final = r"(\.[0-9a-f]+)?\.tmp"
-# What backups write, besides finished indexes. Files of other names are not ours.
+# The files that backups write, besides finished indexes. Other files are never deleted.
 _OURS: Final = re.compile(
     rf"({FILES}/\d{{20}}\.(data|state)|{UNFINISHED}/[0-9a-f]*\.json)({_TEMPORARY})?"
     rf"|{BACKUPS}/{ID.pattern}\.json{_TEMPORARY}"
@@ -25,7 +25,7 @@ _OURS: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Pruned:
-    """What a prune has done, or would do."""
+    """The result of a prune, or of its dry run."""
 
     kept: tuple[str, ...]  # ids, oldest first
     removed: tuple[str, ...]

@@ -82,7 +82,7 @@ def check_empty(path: Path) -> None:
     names = {each.name for each in path.iterdir()} if path.exists() else set()
     if _DRAFT in names:
         names -= {_DRAFT, _GROUP}
-    # A new volume has the first; `cluster reset` keeps its backup in the second.
+    # A new volume has lost+found, and `cluster reset` keeps its backup in the other directory.
     if any(name != "lost+found" and not name.startswith(".backup-") for name in names):
         raise BackupError(f"{path} is not empty: choose a new directory")
 
@@ -169,9 +169,9 @@ def _make_directory(path: Path, node_id: str, cluster: str, state: entry_pb2.Sta
 
 
 def fork(where: str) -> tuple[tempfile.TemporaryDirectory[str], Path, str]:
-    """Restore the newest backup to a temporary directory; return it, the data and the cluster's name.
+    """Restore a backup to a temporary directory. Return that directory, the data path and the cluster's name.
 
-    `where`: the target, or TARGET@ID for another backup. Raises BackupError, MissingExtra, OSError.
+    `where` is a target, for its newest backup, or TARGET@ID. Raises BackupError, MissingExtra, OSError.
     """
     place, _, wanted = where.rpartition("@")
     if not ID.fullmatch(wanted):

@@ -30,7 +30,7 @@ class Target(Protocol):
         """Return the size of each file in a folder, by name, without reading the files."""
 
     def pieces(self, name: str) -> Iterator[bytes]:
-        """Yield a file's bytes."""
+        """Yield a file's content in chunks."""
 
     def read(self, name: str) -> bytes:
         """Return a small file's bytes."""
@@ -52,7 +52,7 @@ def open_target(where: str) -> Target:
 
 
 def pieces_of(path: Path, files: FileSystem = _OS_FILES) -> Iterator[bytes]:
-    """Yield the bytes of a local file. Raises BackupError, OSError."""
+    """Yield a local file's content in chunks. Raises BackupError, OSError."""
     try:
         file = files.open(path, writable=False)
     except FileNotFoundError:

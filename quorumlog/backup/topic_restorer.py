@@ -38,7 +38,7 @@ class TopicRestorer:
     def __init__(
         self, client: AsyncClient, report: Callable[[int, str], None], keyring: Keyring = NO_KEYS
     ) -> None:
-        """`report` gets the bytes so far, and the topic."""
+        """`report` is called with the bytes restored so far and the topic."""
         self._client = client
         self._report = report
         self._keyring = keyring

@@ -50,7 +50,7 @@ class Step:
         self._gaps: dict[int, list[Position]] = {}
 
     def add(self, record: Record) -> bool:
-        """Add the next record of its partition; False: the step is full."""
+        """Add the next record of its partition. Return False if the step is full."""
         copy = batch.Record(record.value, record.key, record.headers, record.timestamp_ms)
         size = self._size + copy.size + _OVERHEAD_BYTES * (1 + len(copy.headers))
         if self.count and (size > STEP_BYTES or len(self.after) >= _PARTITIONS_MAX):
@@ -80,7 +80,7 @@ class Step:
         return placed
 
     def guards(self, ledger: Ledger) -> list[service_pb2.TransactGuard]:
-        """Return the conditions: the copy is the same topic, and has not grown since the last step."""
+        """Return the guards: the target topic was neither recreated nor written since the last step."""
         name = ledger.copy.name
         guards = [service_pb2.TransactGuard(topic=name, topic_id=ledger.copy.topic_id)]
         for number in self.after:
@@ -97,7 +97,7 @@ def _placed(topic: str, partition: int, records: Sequence[batch.Record], codec: 
 
 @dataclass(frozen=True, slots=True)
 class CopyPlan:
-    """What to copy, and how."""
+    """The topic to copy, and the options of the copy."""
 
     topic: str
     new_name: str
@@ -125,7 +125,7 @@ class Copier:
 
     async def run(self) -> None:
         """Copy up to the source's present end, or follow it. Raises CopyRefused, QuorumlogError."""
-        # Before the records, so that no group is beyond the end of the copy.
+        # Read the offsets before the records, so that no group is beyond the end of the copy.
         groups = {name: await self._group_offsets(name) for name in self._plan.groups}
         while True:
             topic = await self._describe()
@@ -149,7 +149,8 @@ class Copier:
             hint = "choose the target cluster with --servers or --profile, or another topic with --as"
             raise CopyRefused("the source and the target are the same topic", hint=hint)
         await self._target.ensure_topic(name, count, config={key: getattr(topic, key) for key in _SETTINGS})
-        # The ends before the positions: another copier's step in between must not look like foreign records.
+        # Read the end offsets before the positions, so that another copier's step in between does not look
+        # like foreign records.
         copy = await self._target.describe_topic(name, consistency="linearizable")
         if len(copy.partitions) > count:
             problem = f"{name} has {len(copy.partitions)} partitions, the source only {count}"
@@ -170,14 +171,14 @@ class Copier:
         return ledger
 
     async def _copy(self, topic: Topic, ledger: Ledger) -> bool:
-        """Copy from the saved positions. Return False if the source topic has changed."""
+        """Copy records from the saved positions. Return False if the source topic has changed."""
         async with self._source.consumer(
             topic.name,
             partitions=range(len(topic.partitions)),  # the copy needs a new one first
             end=None if self._plan.follow else "latest",
             consistency="linearizable",
         ) as consumer:
-            # The consumer has looked the name up by itself, and may have found another topic.
+            # The consumer resolved the name itself, and may have found a recreated topic.
             now = await self._describe()
             if _shape(now) != _shape(topic):
                 return False

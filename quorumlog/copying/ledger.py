@@ -50,7 +50,7 @@ class Ledger:
         self._origin = origin
 
     async def open(self) -> dict[int, Position]:
-        """Return the positions of the partitions that have begun. Raises CopyRefused."""
+        """Return the saved positions of the partitions that have any. Raises CopyRefused."""
         if not any(each.high_watermark for each in self.copy.partitions):
             await self._client.ensure_topic(self.name, 2, cleanup="compact")
         try:
@@ -64,14 +64,14 @@ class Ledger:
     def record(
         self, kind: int, partition: int, positions: Sequence[Position], now_ms: int, last: records.Record
     ) -> Record:
-        """Return a record for the ledger's partition `kind`. `last`: the last one that is copied."""
+        """Return a record for the ledger's partition `kind`. `last` is the last record that was copied."""
         key = f"{self.copy.topic_id}/{partition}" + (f"/{positions[0].source}" if kind == GAPS else "")
         content = {"origin": self._origin, "positions": positions, "times": Mark.after(last)[1:]}
         value = json.dumps(content, separators=(",", ":"))
         return Record(value.encode(), key.encode(), timestamp_ms=now_ms)
 
     async def translate(self, offsets: Mapping[int, int]) -> dict[int, int]:
-        """Return, by partition, the copy's offset of the first record at or after a source's offset."""
+        """Translate each partition's source offset to the target offset of the next copied record."""
         ends = await self.open()
         found = {number: min(at, ends.get(number, Position()).target) for number, at in offsets.items()}
         async for number, position in self._read(GAPS):

@@ -39,11 +39,11 @@ Cluster = tuple[str | None, bytes | None]  # name and birth id that a caller exp
 
 
 class LocalCall:
-    """See ListenerCall, which describes the methods."""
+    """An in-process call; see ListenerCall."""
 
     caller: Final = ANYONE
     may_forward: Final = True
-    owner: Final = "embedded"  # there is no one else
+    owner: Final = "embedded"  # the only caller
 
     def __init__(self, front: LocalFront, cluster: Cluster, timeout_s: float | None = None) -> None:
         self._front = front
@@ -51,34 +51,30 @@ class LocalCall:
         self._until_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
 
     def time_left_s(self, default_s: float) -> float:
-        """See Call."""
         if self._until_s is None:
             return default_s
         remaining_s = max(0.0, self._until_s - asyncio.get_running_loop().time())
         return min(without_margin(remaining_s), default_s)
 
     def share(self) -> int:
-        """See Call."""
         return _SHARE_BYTES
 
     async def reserve(self, size: int) -> None:
-        """See Call: space is always available."""
+        """Do nothing: buffer space is always available in-process."""
 
     def admit(self, method: Method, request: bytes) -> None:
-        """See ListenerCall."""
         if self._front.is_read_only and not method.is_read_only:
             raise Refusal(Reason.BAD_REQUEST, _READ_ONLY)
         self._front.runner().admit(*self._cluster)
 
     async def respond(self, response: bytes | None) -> None:
-        """See ListenerCall: the runner returns the response."""
+        """Do nothing: the runner returns the response."""
 
     async def refuse(self, refused: Refused) -> None:
-        """See ListenerCall."""
         raise Refusal.of(refused)
 
     def close(self) -> None:
-        """See ListenerCall: the call holds nothing."""
+        """Do nothing: the call holds no resources."""
 
 
 class LocalFront:
@@ -95,25 +91,23 @@ class LocalFront:
         self.failure: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
         self._runner: CallRunner | None = None
         self._raft_group: RaftGroup | None = None
-        self._running: set[Callable[[], None]] = set()  # each ends a call under way
+        self._running: set[Callable[[], None]] = set()  # each ends a call in flight
         self._left = Signal()
         self._refusal: Refusal | None = Refusal(Reason.SHUTTING_DOWN, "the log is not open yet")
 
-    # The node's side
+    # Called by the node
 
     def listeners(
         self, raft_group: RaftGroup, services: Services, statuses: StatusCollector
     ) -> Sequence[Listener]:
-        """See node.Entrance."""
         self._raft_group = raft_group
         self._runner = services.runner
         return (self,)
 
     async def start(self) -> None:
-        """See node.Listener."""
+        """Do nothing: an in-process listener has no sockets."""
 
     async def serve(self) -> None:
-        """See node.Listener."""
         if not self.failure.done():
             self._refusal = None
 
@@ -133,17 +127,16 @@ class LocalFront:
         await asyncio.gather(*(dismiss(group.group_id, list(group.members)) for group in groups))
 
     def drain(self) -> None:
-        """See node.Listener."""
+        """Do nothing: an in-process listener has no sockets."""
 
     async def stop(self, grace_s: float) -> None:
-        """See node.Listener."""
         self._refusal = self._refusal or Refusal(Reason.SHUTTING_DOWN, "the log is closed")
         loop = asyncio.get_running_loop()
         until_s = loop.time() + grace_s
         while self._running and (left_s := until_s - loop.time()) > 0:
             await self._left.wait(self._left.count, left_s)
         self.end_calls()
-        # They hold the node, and the node holds its files and this.
+        # Break the reference cycle, so that the node's files are closed.
         self._runner = self._raft_group = None
 
     def fail(self, exit_code: int, why: str) -> None:
@@ -157,10 +150,10 @@ class LocalFront:
         for end in list(self._running):
             end()
 
-    # The client's side
+    # Called by the client
 
     async def call(self, path: str, raw: bytes, timeout_s: float, cluster: Cluster) -> bytes:
-        """Return the response. Raises TimeoutError, Refusal."""
+        """Run a unary call and return its response. Raises TimeoutError, Refusal."""
         runner = self.runner()
         if path == _HEALTH:
             runner.admit(*cluster)
@@ -199,7 +192,6 @@ class LocalFront:
         return self._refusal or Refusal(Reason.SHUTTING_DOWN, "the client was closed")
 
     def leader(self) -> tuple[str, str] | None:
-        """See CallRunner."""
         return self._runner.leader() if self._runner is not None else None
 
     def _check_health(self, raw: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""LocalLink: the client's link to a node within the same program. See quorumlog.client.connection.link."""
+"""LocalLink: the client's Link to a node in the same process."""
 
 from __future__ import annotations
 
@@ -21,18 +21,16 @@ class LocalLink:
     """A Link to an in-process node. `front` is set while the log is open."""
 
     def __init__(self, log: object = None) -> None:
-        """`log`: stays open for as long as a producer or consumer holds this link."""
+        """The link keeps `log` open for as long as a producer or consumer holds it."""
         self.front: LocalFront | None = None
         self._log = log
         self._cluster: Cluster = (None, None)
         self._closed = False
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
-        """See Link."""
         self._cluster = (name, cluster_id or None)
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
-        """See Link."""
         front = self._open_front()
         method, decode = CALLS[request.DESCRIPTOR.full_name]
         try:
@@ -48,24 +46,20 @@ class LocalLink:
         return Response(decode(raw), Leader._make(leader) if leader is not None else None)
 
     def open_consume(self, target: Target, request: Message) -> LocalStream:
-        """See Link."""
         method, decode = STREAMS[request.DESCRIPTOR.full_name]
         raw = request.SerializeToString()
         return LocalStream(self._open_front(), self._cluster, target.address, BY_PATH[method], raw, decode)
 
     def open_produce(self, target: Target) -> LocalStream:
-        """See Link."""
         return self._open_both_ways(target, Method.PRODUCE_STREAM, service_pb2.ProduceResponse.FromString)
 
     def open_join(self, target: Target) -> LocalStream:
-        """See Link."""
         return self._open_both_ways(target, Method.JOIN_GROUP, service_pb2.GroupMessage.FromString)
 
     def _open_both_ways(self, target: Target, method: Method, decode: Callable[[bytes], Any]) -> LocalStream:
         return LocalStream(self._open_front(), self._cluster, target.address, method, b"", decode)
 
     async def close(self) -> None:
-        """See Link."""
         self._closed = True
         if self.front is not None:
             self.front.end_calls()

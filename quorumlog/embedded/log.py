@@ -23,10 +23,10 @@ from quorumlog.embedded import node
 from quorumlog.embedded.link import LocalLink
 from quorumlog.node.node import Node
 
-# There is no other node to wait for: a slow call waits for the disk.
+# There is no other node to fail over to, so a slow call waits for the disk.
 _ATTEMPT_TIMEOUT_MS = 30_000
 
-BACKUP: Final = "backup:"  # before the place of a backup, in place of a path
+BACKUP: Final = "backup:"  # prefix of a path that names a backup target
 
 
 class AsyncEmbeddedLog(AsyncClient):
@@ -57,7 +57,7 @@ class AsyncEmbeddedLog(AsyncClient):
         self._stopping: asyncio.Task[None] | None = None
         self._connecting = asyncio.Lock()
         self._link = LocalLink(self)
-        # AsyncClient's own would dial addresses.
+        # AsyncClient's default connection would dial addresses.
         options = ConnectionOptions(
             str(node.ADDRESS), client_id="embedded", attempt_timeout_ms=_ATTEMPT_TIMEOUT_MS
         )
@@ -102,7 +102,7 @@ class AsyncEmbeddedLog(AsyncClient):
         try:
             await super()._end(error)
         finally:
-            async with self._connecting:  # an opening that was cancelled lets go of the directory first
+            async with self._connecting:  # a cancelled open must release the directory first
                 await self._stop()
 
     async def _stop(self) -> None:
@@ -120,11 +120,11 @@ class AsyncEmbeddedLog(AsyncClient):
         try:
             await running.stop()
         finally:
-            self._node = self._stopping = self._link.front = None  # with them go the descriptors of its files
+            self._node = self._stopping = self._link.front = None  # this closes the node's files
             if self._fork is not None:
                 self._fork.cleanup()
         if failure.done() and not was_told:
-            # The last sync: under a weak policy acknowledged records depend on it.
+            # The final sync failed. Under a weak sync policy, acknowledged records depend on it.
             raise LogFailed(f"the log failed while closing: {failure.result()[1]}")
 
 

@@ -39,9 +39,9 @@ from quorumlog.storage.log import Log
 CLUSTER = "quorumlog"
 NODE_ID = "n1"
 
-# Nothing listens there; it has the form of an address because nodes and clients speak of each other by those.
+# A placeholder address. Nothing listens there, but nodes and clients identify each other by address.
 ADDRESS = Address("in-process", 1)
-# The settings of `quorumlog serve` that make no sense within a program.
+# The settings of `quorumlog serve` that do not apply to an embedded log.
 _NOT_HERE = (
     "client.",
     "http.",
@@ -55,7 +55,7 @@ _NOT_HERE = (
     "data",
 )
 
-# The system's errors about a path, rather than a disk.
+# The errors that concern the path rather than the disk.
 _BY_ERRNO: Final[Mapping[int, type[errors.QuorumlogError]]] = {
     **dict.fromkeys(
         (ENOTDIR, EEXIST, ENOENT, EACCES, EPERM, EROFS, ELOOP, ENAMETOOLONG), errors.DirectoryRefused
@@ -95,7 +95,7 @@ async def start(
             )
         try:
             for directory, log in opened:
-                if directory.copied:  # a copy is another log from now on
+                if directory.copied:  # a copied directory becomes a separate log
                     directory.adopt(log)
             await node.start()
             await _until_leading(node, front)

@@ -1,4 +1,4 @@
-"""Where the nodes of a local cluster listen: the default ports, or free ones."""
+"""The listen addresses of a local cluster's nodes: the default ports, or free ones."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Addresses:
 
     @property
     def dialled_by_peers(self) -> str:
-        """The address that the other nodes know."""
+        """The address that peers connect to: the relay's if there is one."""
         return self.relay or self.peer
 
 
@@ -65,7 +65,7 @@ def usual_or_free_addresses(nodes: int, first_port: int = CLIENT_PORT) -> list[A
 
 
 def free_addresses(nodes: int, *, relays: bool = False) -> list[Addresses]:
-    """Return free addresses for each node, with one for a relay if asked to."""
+    """Return free addresses for each node. With `relays`, each also gets a relay address."""
     each = 5 if relays else 4
     ports = free_ports(each * nodes)
     return [Addresses.on_loopback(*ports[each * number : each * (number + 1)]) for number in range(nodes)]
@@ -98,7 +98,7 @@ def free_ports(count: int) -> list[int]:
 
 
 def _own_ports() -> range:
-    """Return the ports to choose from. Each pytest-xdist worker has its own, or two could draw the same."""
+    """Return the range of candidate ports. Each pytest-xdist worker has its own, to avoid collisions."""
     count = _ephemeral_from() - _PORT_MIN
     worker = os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw")
     if not worker.isdecimal():

@@ -65,7 +65,7 @@ class Authority:
     """Signs node and client certificates with the CA in a directory."""
 
     def __init__(self, directory: Path, out: Path | None = None) -> None:
-        """`out`: the directory for new certificates (default: the same). Raises UnknownOption."""
+        """New certificates are written to `out`, by default `directory`. Raises UnknownOption."""
         self._out = out or directory
         self.certificate_file = directory / f"{_AUTHORITY}.pem"
         try:
@@ -94,7 +94,7 @@ class Authority:
         days: float = CERTIFICATE_DAYS,
         now: dt.datetime | None = None,
     ) -> CertificateFiles:
-        """Create a node's certificate. `hosts`: its host names and addresses, without ports."""
+        """Create a node's certificate for the host names and addresses in `hosts`, which have no ports."""
         _check_name("node", node_id)
         if not hosts:
             raise UnknownOption("host: expected at least one host name or address of the node")

@@ -91,7 +91,7 @@ class ProcessCluster:
             node.configure({"cluster": _NAME, "peers": peers, **tls})
 
     def start(self, *node_ids: str) -> None:
-        """Start these nodes, by default all; without waiting until they are ready."""
+        """Start these nodes, by default all, without waiting until they are ready."""
         for node_id in node_ids or self._nodes:
             self[node_id].start()
 

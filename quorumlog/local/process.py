@@ -16,10 +16,10 @@ from quorumlog.proto.child import python_child
 from quorumlog.proto.extras import require
 
 _LOG_LINES_SHOWN = 15
-_READY = b'{"node_id": '  # how the line begins that a node prints when it serves
+_READY = b'{"node_id": '  # the prefix of the line that a node prints once it is serving
 
-# Runs in the child before the node does: on Linux the kernel kills it when this process dies, in any way.
-# (A preexec_fn could do it too, but makes Python fork, which the threads of gRPC do not survive.)
+# Runs in the child before the node, and makes Linux kill it when this process dies. A preexec_fn would make
+# Python fork, which gRPC's threads do not survive.
 _LAUNCHER = """
 import ctypes, os, signal, sys
 if sys.platform == "linux":
@@ -59,12 +59,12 @@ class NodeProcess:
 
     @property
     def client_address(self) -> str:
-        """Where clients connect."""
+        """The address that clients connect to."""
         return self.addresses.client
 
     @property
     def peer_address(self) -> str:
-        """Where it listens for the other nodes."""
+        """The address on which the node listens for its peers."""
         return self.addresses.peer
 
     @property
@@ -78,7 +78,7 @@ class NodeProcess:
         return self._process is not None and self._process.poll() is None
 
     def configure(self, settings: Mapping[str, object]) -> None:
-        """Write the configuration file: the node's own settings, and these, by their dotted names."""
+        """Write the configuration file: the node's own settings, plus `settings` by dotted key."""
         own = {
             "node_id": self.node_id,
             "data": str(self.data.absolute()),
@@ -121,7 +121,7 @@ class NodeProcess:
         self._may_end = self.is_paused = False
 
     def ready(self) -> dict[str, str] | None:
-        """Return the addresses that the node prints when it serves; None: it does not serve yet."""
+        """Return the addresses that the node prints once it is serving, or None before that."""
         with self.log.open("rb") as log:
             log.seek(self._log_start)
             for line in log:
@@ -140,7 +140,7 @@ class NodeProcess:
         )
 
     def kill(self) -> None:
-        """Send SIGKILL, as a crash: it works on a paused process, too."""
+        """Send SIGKILL to simulate a crash. This also works on a paused process."""
         self._may_end = True
         self._started().kill()
 

@@ -252,7 +252,7 @@ class LocalCluster:
         self._thread.run(self._observing().client.add_member(node_id, node.addresses.dialled_by_peers))
         self._observing().removed.remove(node_id)
 
-    # Inside. Coroutines run on the cluster's own thread.
+    # Internal. Coroutines run on the cluster's own thread.
 
     def _check_nodes(self, *node_ids: str) -> None:
         if unknown := set(node_ids) - set(self.node_ids):

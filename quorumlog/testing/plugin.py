@@ -74,7 +74,7 @@ def quorumlog_kafka(_quorumlog_kafka_node: KafkaCluster) -> Iterator[KafkaCluste
 
 @pytest.fixture
 def quorumlog_kafka_cluster(_quorumlog_kafka_nodes: KafkaCluster) -> Iterator[KafkaCluster]:
-    """As `quorumlog_kafka`, with three nodes that a test can kill, pause and cut off from each other."""
+    """Like `quorumlog_kafka`, with three nodes that a test can kill, pause and partition."""
     try:
         yield _quorumlog_kafka_nodes
     finally:

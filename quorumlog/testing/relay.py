@@ -27,7 +27,7 @@ from quorumlog.proto.peer_pb2 import PeerMessage
 _PREFIX: Final = struct.Struct("<III")
 _CHUNK_BYTES: Final = 64 * 1024
 _CHUNKS_MAX: Final = 64  # waiting in one direction: about what the buffers of a socket hold
-_RETRANSMISSION_S: Final = 0.2  # the shortest of Linux
+_RETRANSMISSION_S: Final = 0.2  # the minimum on Linux
 _HELLO_BYTES_MAX: Final = 64 * 1024
 
 Link = tuple[str, str]  # from, to
@@ -53,7 +53,7 @@ class Pipe:
     writers: tuple[asyncio.StreamWriter, asyncio.StreamWriter]
 
     def abort(self) -> None:
-        """Break the connection, with the data in flight."""
+        """Break the connection, discarding the data in flight."""
         for writer in self.writers:
             writer.transport.abort()
 
@@ -128,7 +128,7 @@ class Relay:
             pipe.abort()
 
     async def _pass_on(self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Pass chunks on, each at its time. End with an exception, which also ends the other direction."""
+        """Forward chunks, each after its delay. This always raises, which also ends the other direction."""
         chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_CHUNKS_MAX)
         async with asyncio.TaskGroup() as both:
             both.create_task(self._take(link, reader, chunks))

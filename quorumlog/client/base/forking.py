@@ -8,8 +8,8 @@ gRPC has fork handlers of its own. They crash the child when a thread is inside 
 2 to 6 of 30 children died by SIGSEGV with them, none without. So they are turned off before gRPC starts,
 unless the environment says otherwise.
 
-Python ends objects in the child, too: at the latest at its end. Destroying a parent's channel or call there
-needs threads that are not there, and killed one child in a hundred. So the child never lets go of them.
+The child also finalizes inherited objects, at the latest when it exits. Destroying the parent's channel or
+call needs threads that the child lacks, and killed one child in a hundred. So the child leaks them.
 """
 
 from __future__ import annotations

@@ -6,9 +6,9 @@
     quorumlog.client.base.errors.UnknownTopic: topic oders does not exist; did you mean orders?
     create it: client.create_topic('oders')
 
-The client's own lines and gRPC's error below them help only its developers: the error has the latter as
-`cause`, and Python's development mode (`python -X dev`) prints the former. An exception of the caller's own
-code is printed as ever: a deserializer's, or the one that the caller was handling.
+The library's frames are printed only in development mode (`python -X dev`), and the underlying gRPC error
+is available as `cause`. Exceptions from application code are printed as usual: a deserializer's, or the one
+that the caller was handling.
 """
 
 from __future__ import annotations

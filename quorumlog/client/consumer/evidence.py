@@ -1,8 +1,8 @@
 """Decides whether the application has processed its last delivery, for the modes that auto-commit.
 
-Asking for more is always evidence. Otherwise it depends on how the program ends:
+Requesting more records always marks the last delivery as processed. Otherwise, the exit decides:
 
-    what it was given    `with` ends normally    close()    an exception
+    the last delivery `with` ends normally    close()    an exception
     a single record      processed               (*)        redelivered
     a batch              if it was iterated to its end      redelivered
 

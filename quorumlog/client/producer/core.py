@@ -1,16 +1,16 @@
-"""The producer without I/O: it decides what to send next, and handles responses, lost streams and deadlines.
+"""The producer's logic, without I/O: it decides what to send, and handles responses, failures and deadlines.
 
-    add(), add_values()  ->  PartitionStream per (topic, partition)  ->  next_request()  ->  the shell sends
-    on_response(), on_lost()  <-  the shell receives
+    add(), add_values()  ->  PartitionStream per (topic, partition)  ->  next_request()  ->  Sender sends
+    on_response(), on_lost()  <-  Sender receives
 
-- Sends at once when idle: a partition with nothing under way gives up its open batch to the next request.
-  Records that gather while a request is in flight go together; full batches do not wait for it.
-- Bounded: `room` is False above `buffer_bytes`; at most MAX_REQUESTS requests and, per partition, WINDOW
-  batches are under way.
-- Each record ends once: acknowledged, refused, or failed at its delivery timeout, which says whether it may
-  have been appended.
+- A partition with nothing in flight sends its open batch immediately. Records that arrive while a request is
+  in flight are batched, but full batches do not wait for it.
+- Memory is bounded: `room` is False once the buffer is full, and at most MAX_REQUESTS requests, and WINDOW
+  batches per partition, are in flight.
+- Each record finishes once: it is acknowledged, rejected, or times out with an error that says whether it
+  may have been appended.
 
-The clock and randomness are arguments; producer.py is the shell.
+The clock and randomness are arguments; sender.py does the I/O.
 """
 
 from __future__ import annotations

@@ -1,19 +1,19 @@
-"""One producer's stream of batches to one partition: order, window, sequences, and repair after failures.
+"""One producer's batches to one partition: ordering, sequence numbers, and recovery from failures.
 
-The cluster checks that each batch's sequence follows the one before, and answers a repeat of one of the
-last WINDOW batches with its first result. So everything that is not acknowledged may be sent again, in the
-same order with the same sequences, and is appended once:
+The cluster checks that each batch's sequence follows the previous one, and responds to a retry of any of the
+last WINDOW batches with the original result. So all unacknowledged batches can be resent, in the same order
+and with the same sequences, and each is appended once:
 
     closed, open -> take() -> window: [ WAITING | SENT | DONE ] -> acknowledged from the left
 
-A failure that sending again cannot repair (a batch in the middle is refused for good, or its outcome is never
-learned) leaves a hole in the sequences. Then nothing more is sent until all batches under way have come back;
-then only the batches before the hole are sent again, until they have ended; then the rest is renumbered:
+If a batch in the middle is rejected permanently, or its outcome stays unknown, it leaves a gap (`hole`) in
+the sequences. Sending then pauses until no batch is in flight. Next, only the batches before the gap are
+resent, until they have finished. Finally, the rest is repaired:
 
-    RENUMBER  from the hole on, under the same producer id if no old copy of the rest can be on its way; else
-              under a new id, where an old copy cannot be mistaken (and the hole stops it)
-    RESTART   under a new producer id; batches that may have been applied fail as unknown, since the cluster
-              could not recognize them under the new id
+    RENUMBER  renumber from the gap on: under the same producer id if no old copy of these batches can still
+              be in flight, else under a new id, for which an old copy cannot be mistaken (the gap blocks it)
+    RESTART   use a new producer id; batches that may have been applied fail with an unknown outcome, because
+              the cluster could not deduplicate them under the new id
 """
 
 from __future__ import annotations

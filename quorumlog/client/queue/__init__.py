@@ -1,13 +1,13 @@
 """Work queues, in which consumers share a topic's records one by one.
 
-queue.py      AsyncQueue: gives the user one job after the other, or calls a handler
-job.py        AsyncJob: a record, and what can become of it
-workers.py    Workers: call a handler for each job, several at a time
-sender.py     JobSender: sends jobs, now or for later
-settings.py   apply_settings(): the options of queue() for a group that exists
-view.py       QueueView: shows jobs, and takes none
+queue.py      AsyncQueue: iterates over jobs, or calls a handler for each
+job.py        AsyncJob: one record, with ack(), nack() and term()
+workers.py    Workers: runs a handler for several jobs concurrently
+sender.py     JobSender: enqueues immediate and delayed jobs
+settings.py   apply_settings(): applies the options of queue() to an existing group
+view.py       QueueView: inspects jobs without consuming them
 
-jobs.py       QueueJobs: what the leader has given, fetched ahead
-outcomes.py   Outcomes: tells the leader what has become of jobs, many together
+jobs.py       QueueJobs: holds and prefetches the jobs that the leader has assigned
+outcomes.py   Outcomes: reports job outcomes to the leader, in batches
 reading.py    JobReader: fetches the records of a range from any replica
 """

@@ -1,9 +1,9 @@
-"""Consumer groups on the client's side.
+"""The client side of consumer groups.
 
-membership.py    Membership: joins, stays and leaves
-partitions.py    MemberPartitions: what the consumer has, and up to where it has committed it
-subscription.py  Subscription: which topics it reads
+membership.py    Membership: joins the group, sends heartbeats and leaves
+partitions.py    MemberPartitions: the assigned partitions and their committed offsets
+subscription.py  Subscription: the subscribed topics
 stream.py        MemberStream: the stream to the leader, with heartbeats and commits
-reading.py       GroupReading: what the consumer reads for the group, and which records are done
+reading.py       GroupReading: fetches the assigned partitions, and tracks which records are processed
 options.py       GroupOptions
 """

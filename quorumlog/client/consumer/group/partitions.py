@@ -109,10 +109,10 @@ class MemberPartitions:
                 await self._commit({partition: self._grants[partition] for partition in offsets}, offsets)
 
     def disconnected(self) -> None:
-        """See Holdings."""
+        """Do nothing: the assignment outlives a stream."""
 
     def end(self) -> None:
-        """See Holdings."""
+        """Do nothing: there is no state to clean up."""
 
     async def say_last(self, leave: service_pb2.MemberLeave) -> None:
         """Commit the processed records in the same message that leaves the group."""
