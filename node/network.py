@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import grpc
+
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.grpc.auth import AuthInterceptor
-from quorumlog.node.grpc.front import GrpcListener
 from quorumlog.node.grpc.health import SERVICE_NAME as HEALTH_NAME
-from quorumlog.node.grpc.listener import Server, open_port
+from quorumlog.node.grpc.listener import GrpcListener, open_port
 from quorumlog.node.grpc.login import LoginListener
 from quorumlog.node.node import Listener
 from quorumlog.node.peers.status import StatusCollector
@@ -109,7 +110,7 @@ class Network:
         return self._raft_group is not None and node_id in self._raft_group.consensus.members
 
 
-def _reflect(server: Server) -> None:
+def _reflect(server: grpc.aio.Server) -> None:
     """Let tools such as grpcurl list the services."""
     from grpc_reflection.v1alpha import reflection
 

@@ -17,8 +17,7 @@ from quorumlog.node.security.logins import Logins
 from quorumlog.raft.network.acceptor import Acceptor
 
 if TYPE_CHECKING:
-    from quorumlog.node.security.certified import CertificateParser
-    from quorumlog.node.security.tls import Certificates
+    from quorumlog.node.security.tls import CertificateParser, Certificates
 
 logger = logging.getLogger(__name__)
 
@@ -55,7 +54,7 @@ class TcpListener(Generic[_C]):
         self._certificate_parser: CertificateParser | None = None
         self._tls: Callable[[], ssl.SSLContext] | None = None
         if certificates is not None:
-            from quorumlog.node.security.certified import CertificateParser  # only nodes with TLS need it
+            from quorumlog.node.security.tls import CertificateParser  # only nodes with TLS need it
 
             self._certificate_parser = CertificateParser(config.cluster)
             self._tls = certificates.accepting if config.login is None else certificates.serving

@@ -14,7 +14,6 @@ from typing import Final
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import Facts
-from quorumlog.node.cleaner.lag import CleanerLag
 from quorumlog.node.cleaner.plan import Plan, Rewrite
 from quorumlog.node.cleaner.rewriter import Rewriter, run_each
 from quorumlog.node.cleaner.survey import Survey
@@ -33,6 +32,9 @@ REST_PAUSES: Final = 10  # the backoff after a topic's rewrite fails, at least a
 BLOCKED_S: Final = 60.0  # before the alarm is raised; longer than a lagging follower may delay a drop
 _SHARE: Final = 20  # a slow survey is followed by a pause this many times as long
 _PARTITIONS_MAX: Final = 4_096  # in one entry
+
+PERIOD_S: Final = 3_600.0  # about 35 full steps at the default rate
+_GAP_S: Final = 20.0  # the most that counts between two samples: the process may have been suspended
 
 
 class Cleaner:
@@ -258,3 +260,22 @@ def _trims(starts: Mapping[int, Sequence[int]]) -> Iterator[entry_pb2.Operation]
         if partitions >= _PARTITIONS_MAX or number == len(starts):
             yield entry_pb2.Operation(move_starts=move)
             move, partitions = entry_pb2.MoveStarts(), 0
+
+
+class CleanerLag:
+    """Detects a lagging cleaner: work was due for a whole period, and the backlog did not shrink."""
+
+    def __init__(self) -> None:
+        self._sampled_s = self._elapsed_s = 0.0
+        self._first_bytes = 0  # due at the start of the period
+        self._is_behind = False
+
+    def problems(self, due_bytes: int, now_s: float) -> list[str]:
+        """Take a sample, and return the cause of an alarm, if any."""
+        self._elapsed_s += min(now_s - self._sampled_s, _GAP_S)
+        self._sampled_s = now_s
+        if not (due_bytes and self._first_bytes) or self._elapsed_s >= PERIOD_S:
+            self._is_behind = 0 < self._first_bytes <= due_bytes
+            self._first_bytes, self._elapsed_s = due_bytes, 0.0
+        problem = "compaction or archiving is falling behind: raise log.clean_mb_per_s"
+        return [problem] if self._is_behind else []

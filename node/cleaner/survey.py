@@ -7,27 +7,28 @@ only increase, and the entries that execute a plan are refused if an archive has
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import OrderedDict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import pairwise, takewhile, zip_longest
-from typing import Final
+from typing import Final, TypeAlias
 
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
 from quorumlog.node.cleaner.layout import highest
-from quorumlog.node.cleaner.limit_survey import LimitSurvey
-from quorumlog.node.cleaner.overhead import Overhead
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reader import TopicPartition
+from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import YieldBudget, yield_now
 from quorumlog.storage.archive.archive import Differences, archive_file
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.catalogue.archived import FileSummary, TopicFiles
 from quorumlog.storage.catalogue.segments import SegmentTimes
-from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.errors import Corrupt, StorageError
 from quorumlog.storage.rewinds import rewound_ms
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
@@ -38,6 +39,11 @@ OLDEST_RUNS: Final = 100_000
 USAGE_SEGMENTS: Final = 32
 USAGE_RUNS: Final = 5_000
 _ITEM_US: Final = 40  # to examine a topic or a file
+
+_STEP_SEGMENTS: Final = 256  # measured in one pass; until all are, the size limit retains more
+
+# Caches the offset and append time of each partition's first unexpired record, keyed by all its inputs.
+_Unexpired: TypeAlias = dict[tuple[object, ...], dict[int, tuple[int, int]]]
 
 
 class Survey:
@@ -319,3 +325,92 @@ class Survey:
 
 def _depends_on(topic: TopicFacts) -> tuple[int, int, TopicSettings]:
     return topic.archived.next_base, len(topic.starts), topic.settings
+
+
+class Overhead:
+    """Totals the indexes and snapshots of sealed segments. It measures each segment once, in a thread."""
+
+    def __init__(self, raft_group: RaftGroup) -> None:
+        self._log = raft_group.log
+        self._look_up = raft_group.reader.look_up
+        self._sizes: OrderedDict[int, int] = OrderedDict()  # by base, ascending
+        self._total = 0
+
+    async def add_to(self, facts: Facts) -> None:
+        """Add the sizes of all retained segments to the facts."""
+        log, sizes = self._log, self._sizes
+        while sizes and next(iter(sizes)) < facts.log_start:
+            self._total -= sizes.popitem(last=False)[1]
+        if facts.log_start not in sizes:  # a new node may have received older segments since
+            sizes.clear()
+            self._total = 0
+        first = bisect_left(log.bases, next(reversed(sizes)) + 1 if sizes else facts.log_start)
+        if bases := tuple(takewhile(log.has_offset_index, log.bases[first : first + _STEP_SEGMENTS])):
+            load = partial(log.offset_indexes.loader.load, ("overhead", bases), partial(self._measure, bases))
+            measured = await self._look_up(load)
+            sizes.update(measured)
+            self._total += sum(measured.values())
+        facts.overhead, facts.overhead_bytes = sizes, self._total
+
+    def _measure(self, bases: Sequence[int]) -> dict[int, int]:
+        return {base: self._log.overhead_of(base) for base in bases}
+
+
+class LimitSurvey:
+    """Finds the offsets at which the age and size limits trim each partition.
+
+    It uses the catalogue, and reads a file only when a partition's oldest record has expired.
+    """
+
+    def __init__(self, raft_group: RaftGroup) -> None:
+        self._machine = raft_group.machine
+        self._reader = raft_group.reader
+        self._lookups = raft_group.lookups
+        self._unexpired: _Unexpired = {}
+        self._now_ms = 0
+
+    async def add_to(self, facts: Facts) -> list[str]:
+        """Add the offsets to the facts. Return a problem for each topic whose limits could not be checked."""
+        known = self._unexpired if facts.now_ms >= self._now_ms else {}
+        self._unexpired, self._now_ms, problems = {}, facts.now_ms, []
+        log_age_ms = int((facts.limits.age_s or 0) * 1000)
+        for each in facts.topics.values():
+            if (topic := self._machine.topics.with_id(each.topic_id)) is None:
+                continue
+            try:
+                if each.settings.retention_bytes:
+                    each.sized_from = await self._sized_from(each)
+                if each.settings.retention_ms:
+                    each.young_from = await self._young_from(topic, each, each.settings.retention_ms, known)
+                if log_age_ms and each.archived.files and not each.settings.is_compacted:
+                    each.log_young_from = await self._young_from(topic, each, log_age_ms, known)
+            except (StorageError, Refusal) as error:
+                problems.append(f"topic {each.name}: retention is not applied: {error}")
+        return problems
+
+    async def _sized_from(self, facts: TopicFacts) -> Sequence[int]:
+        offset_indexes, size, offsets = self._machine.offset_indexes, facts.settings.retention_bytes, []
+        for number, (start, end) in enumerate(zip(facts.starts, facts.ends, strict=True)):
+            if start < end:
+                await yield_now()
+                lookup = partial(offset_indexes.start_keeping, facts.topic_id, number, start, size)
+                start = await self._reader.look_up(lookup)
+            offsets.append(min(start, end))
+        return offsets
+
+    async def _young_from(
+        self, topic: Topic, facts: TopicFacts, age_ms: int, known: _Unexpired
+    ) -> Sequence[int]:
+        key = topic.topic_id, topic.thinned_at, age_ms, *self._machine.clock_changes.rewinds
+        unexpired = self._unexpired[key] = known.get(key, {})
+        since_ms, offsets = self._now_ms - age_ms + 1, []
+        for number, (start, end) in enumerate(zip(facts.starts, facts.ends, strict=True)):
+            offset, time_ms = unexpired.get(number, (start, 0))
+            if start < end and time_ms < since_ms:
+                await yield_now()
+                unexpired[number] = await self._lookups.offset_at_time(
+                    TopicPartition(topic, number), since_ms, or_earlier=True
+                )
+                offset, _ = unexpired[number]
+            offsets.append(min(max(start, offset), end))
+        return offsets

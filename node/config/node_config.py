@@ -17,8 +17,7 @@ from pathlib import Path
 from typing import TypeVar, cast, get_args
 
 from quorumlog.node.config.key_source import KeyCommand, KeyFile, KeySource
-from quorumlog.node.config.parse import Address, BadValue
-from quorumlog.node.config.peer_names import PeerNames
+from quorumlog.node.config.parse import Address, BadValue, PeerNames
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.config.settings import ENVIRONMENT_PREFIX, SETTINGS, Setting, suggestion
 from quorumlog.node.logs.output import Format

@@ -16,11 +16,11 @@ from quorumlog.node.config.parse import (
     parse_count,
     parse_duration,
     parse_name,
+    parse_peers,
     parse_size,
     parse_switch,
     parse_text,
 )
-from quorumlog.node.config.peer_names import parse_peers
 
 ENVIRONMENT_PREFIX = "QUORUMLOG_"
 

@@ -41,7 +41,7 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):
 
     def __init__(self, cluster: str, grants: Grants, is_member: Callable[[str], bool]) -> None:
         """`is_member`: returns True if a node is a member of the cluster now."""
-        from quorumlog.node.security.certified import (
+        from quorumlog.node.security.tls import (
             CertificateParser,  # imported late: only TLS needs it
         )
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
+import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
 
-from quorumlog.node.grpc.listener import Server
 from quorumlog.node.service.health import ABILITIES, INTACT, LEADER, READS, VOTER
 from quorumlog.raft.consensus import Consensus
 
@@ -27,7 +27,7 @@ class Health:
         self._tasks: set[asyncio.Task[None]] = set()
         self._said: dict[str, bool] = {}  # the last reported status, by service name
 
-    def add_to(self, server: Server) -> None:
+    def add_to(self, server: grpc.aio.Server) -> None:
         """Register the service; nothing is SERVING yet."""
         health_pb2_grpc.add_HealthServicer_to_server(self._servicer, server)
 

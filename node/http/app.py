@@ -28,7 +28,7 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
 from quorumlog.node.config.node_config import Endpoint
-from quorumlog.node.http.connection import CERTIFICATE
+from quorumlog.node.http.server import CERTIFICATE
 from quorumlog.node.http.viewers import Viewers
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.refusal_table import refused_for

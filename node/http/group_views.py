@@ -11,9 +11,8 @@ from starlette.responses import JSONResponse, Response
 
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
-from quorumlog.node.http.call import HttpCall
 from quorumlog.node.http.history.history import History, lags_of
-from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER
+from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, HttpCall
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal

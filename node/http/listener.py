@@ -13,8 +13,7 @@ from quorumlog.node.http.probes import Probes
 from quorumlog.node.http.records.live_tail import LiveTails
 from quorumlog.node.http.records.views import RecordViews
 from quorumlog.node.http.server import HttpServer
-from quorumlog.node.http.topic_sizes import TopicSizes
-from quorumlog.node.http.topic_views import TopicViews
+from quorumlog.node.http.topic_views import TopicSizes, TopicViews
 from quorumlog.node.http.viewers import Viewers
 from quorumlog.node.observe.checks import Checks
 from quorumlog.node.observe.metrics import Metrics

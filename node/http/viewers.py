@@ -13,11 +13,14 @@ from typing import Final
 from quorumlog.node.config.grants import Grant
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import PERMISSIONS, Access
-from quorumlog.node.security.certified import CertificateParser
 from quorumlog.node.security.grants import Grants
+from quorumlog.node.security.tls import CertificateParser
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.proto.methods import Scope
 from quorumlog.proto.reason import Reason
+
+_WAIT_S: Final = 2.0  # for a majority to confirm that a topic does not exist
+_SHARE_BYTES: Final = 256 * 1024
 
 
 class Unauthenticated:
@@ -91,3 +94,23 @@ class Viewers:
         if not self._grants.are_known and not self._grants.in_file(principal.identity):
             return UNAUTHENTICATED_CALLER  # the other metrics matter most while there is no leader
         return access
+
+
+class HttpCall:
+    """Implements Call for an HTTP request."""
+
+    may_forward: Final = False
+    owner: Final = "http"
+
+    def __init__(self, caller: Caller) -> None:
+        self.caller = caller
+
+    def time_left_s(self, default_s: float) -> float:
+        """Return a short timeout, to keep the status page responsive."""
+        return min(default_s, _WAIT_S)
+
+    def share(self) -> int:
+        return _SHARE_BYTES
+
+    async def reserve(self, size: int) -> None:
+        """Do nothing: HttpConnection bounds the unsent data."""

@@ -16,7 +16,6 @@ from quorumlog.node.kafka.handlers import (
     configs,
     fetch,
     groups,
-    list_offsets,
     membership,
     metadata,
     offsets,
@@ -55,7 +54,7 @@ API_VERSIONS: Final = Api(18, "ApiVersions", 0, 4, None, api_versions)
 _TABLE: Final = (
     PRODUCE,
     Api(1, "Fetch", 4, 17, Method.FETCH, fetch.fetch),
-    Api(2, "ListOffsets", 1, 11, Method.LIST_OFFSETS, list_offsets.list_offsets),
+    Api(2, "ListOffsets", 1, 11, Method.LIST_OFFSETS, fetch.list_offsets),
     Api(3, "Metadata", 0, 13, Method.DESCRIBE_TOPIC, metadata.metadata),
     Api(8, "OffsetCommit", 2, 9, Method.DESCRIBE_GROUP, offsets.offset_commit),
     Api(9, "OffsetFetch", 1, 9, Method.DESCRIBE_GROUP, offsets.offset_fetch, lists=True),

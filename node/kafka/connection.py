@@ -23,13 +23,12 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorumlog.node.kafka.apis import API_VERSIONS, APIS, PRODUCE, PRODUCE_LOWEST_SERVED, Api, versions_of
-from quorumlog.node.kafka.call import IdleRequest, KafkaCall
+from quorumlog.node.kafka.call import IdleRequest, KafkaCall, Positions
 from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
 from quorumlog.node.kafka.codec.writer import encode
 from quorumlog.node.kafka.handlers.produce import ProduceHandler
-from quorumlog.node.kafka.positions import Positions
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.refusal import Refusal

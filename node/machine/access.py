@@ -12,8 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import AccessChanged, Refused, table_full
 from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2

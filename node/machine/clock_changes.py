@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
-from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.part import Part, Parts, Saved
+from quorumlog.node.machine.part import Context, Part, Parts, Saved
 from quorumlog.proto import entry_pb2
 
 CLOCK_LEVEL: Final = 3  # the feature level that introduced rewinds and steps

@@ -16,9 +16,8 @@ from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
 from quorumlog.node.machine.appends import Appends
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import FeatureLevel, UnknownEntry
-from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
+from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
 from quorumlog.node.machine.result import NO_OFFSET, Appended, CommandResult, OperationResult, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason

@@ -8,9 +8,8 @@ from typing import Any, Final
 
 from quorumlog.node.machine.archive.archives import Archives
 from quorumlog.node.machine.archive.redactions import Redactions
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import FeatureLevel
-from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import KeyChosen
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2

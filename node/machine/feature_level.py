@@ -22,8 +22,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.part import Handler, Part, Parts
+from quorumlog.node.machine.part import Context, Handler, Part, Parts
 from quorumlog.node.machine.result import LevelSet, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import UnknownEntry as UnknownEntry

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.group.groups import Groups
-from quorumlog.node.machine.part import Handler, Part, Parts
+from quorumlog.node.machine.part import Context, Handler, Part, Parts
 from quorumlog.node.machine.result import PartitionsAdded, Refused
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, Topics, unknown_id
 from quorumlog.proto import entry_pb2

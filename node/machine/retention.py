@@ -8,8 +8,7 @@ from typing import Any
 
 from quorumlog.node.machine.archive.archives import Archives
 from quorumlog.node.machine.archive.redactions import Redactions
-from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import LogStartMoved, Refused, StartsMoved
 from quorumlog.node.machine.topics import Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2

@@ -6,9 +6,8 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import CAPACITY_LEVEL, FeatureLevel
-from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import LogLimitSet, PolicySet, QuotaSet, Refused, table_full
 from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2

@@ -16,9 +16,8 @@ from functools import partial
 from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
-from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import Refused, TopicConfigured, TopicCreated, TopicDeleted, table_full
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.invariants import checked

@@ -7,8 +7,8 @@ more, nor give an existing one the properties that are tested here.
 
 from __future__ import annotations
 
-from quorumlog.node.machine.context import STAMP_BITS
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.topics import Topic
 from quorumlog.proto.delays import PARTITIONS, PREFIX, READY
 from quorumlog.proto.identity import AUDIT_TOPIC

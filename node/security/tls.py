@@ -14,6 +14,7 @@ import threading
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +23,12 @@ from cryptography import x509
 from cryptography.x509.oid import NameOID
 
 from quorumlog.node.config.node_config import ConfigError, TlsConfig
+from quorumlog.node.logs.audit import audit
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.security.access import Principal
 from quorumlog.proto.identity import BadIdentity, Identity, identify
 from quorumlog.proto.key_types import why_unusable
+from quorumlog.proto.reason import Reason
 from quorumlog.proto.text import read_path
 
 logger = logging.getLogger(__name__)
@@ -32,6 +37,8 @@ _LOOK_AGAIN_S = 1.0
 _WARN_BEFORE = dt.timedelta(days=14)
 
 _Stamp = tuple[tuple[int, int, int], ...]  # changes when a file is replaced
+
+_PARSED_MAX = 1024  # one per connected client, plus some recent ones
 
 
 class InvalidCertificate(Exception):
@@ -217,3 +224,25 @@ def _paths(files: TlsConfig) -> tuple[Path, Path, Path]:
 def _stamp(files: TlsConfig) -> _Stamp:
     stats = [path.stat() for path in _paths(files)]
     return tuple((stat.st_ino, stat.st_size, stat.st_mtime_ns) for stat in stats)
+
+
+class CertificateParser:
+    """Parses client certificates, and caches their identities."""
+
+    def __init__(self, cluster: str) -> None:
+        self._cluster = cluster
+        self._read = lru_cache(_PARSED_MAX)(self._parse)
+
+    def principal(self, certificate: bytes, peer: str) -> Principal:
+        """Return the identity in a certificate (DER or PEM). Raises Refusal (UNAUTHENTICATED)."""
+        try:
+            return self._read(certificate)
+        except (BadIdentity, ValueError) as error:
+            audit("denied", is_denied=True, peer=peer, why=str(error))
+            raise Refusal(Reason.UNAUTHENTICATED, str(error)) from error
+
+    def _parse(self, encoded: bytes) -> Principal:
+        is_pem = encoded.startswith(b"-----")
+        certificate = (x509.load_pem_x509_certificate if is_pem else x509.load_der_x509_certificate)(encoded)
+        expires_s = certificate.not_valid_after_utc.timestamp()
+        return Principal(identity_of(self._cluster, certificate), expires_s)

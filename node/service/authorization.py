@@ -9,9 +9,9 @@ from itertools import filterfalse
 from google.protobuf.message import Message
 
 from quorumlog.node.logs.audit import audit
-from quorumlog.node.machine.context import STAMP_BITS
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.refusal import Refusal

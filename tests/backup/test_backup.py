@@ -28,7 +28,7 @@ from quorumlog.backup.target import DirectoryTarget, open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import AsyncClient, DirectoryRefused, InvalidRequest, ProducerRecord
 from quorumlog.embedded import AsyncEmbeddedLog
-from quorumlog.node.machine.context import STAMP_BITS
+from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.proto.entry_pb2 import StateSnapshot
 
 Content = dict[tuple[str, int, int], tuple[Any, ...]]

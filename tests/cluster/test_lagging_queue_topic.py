@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.client import Client, NotCaughtUp, UnknownTopic
-from quorumlog.node.machine.context import STAMP_BITS
+from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.proto.delays import PREFIX
 from tests.conftest import StartCluster
 

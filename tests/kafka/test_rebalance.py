@@ -12,8 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorumlog.node.machine.group.group import Group
-from quorumlog.node.machine.group.member import Member
+from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.part import Parts
 from quorumlog.node.machine.topics import Topics
 from quorumlog.node.service.group.classic import manager

@@ -7,7 +7,7 @@ import pytest
 
 from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group import groups
-from quorumlog.node.machine.group.usage import Totals
+from quorumlog.node.machine.group.groups import Totals
 from quorumlog.node.machine.producer import producers
 from quorumlog.node.service.group.expiry import EMPTY_MS, expired
 from quorumlog.proto import entry_pb2 as pb

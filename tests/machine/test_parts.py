@@ -11,10 +11,9 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from quorumlog.node.machine import machine as machine_module
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.machine.machine import PARTS
-from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts, Saved
+from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import Refused, TopicDeleted
 from quorumlog.node.machine.topics import Topics, unknown_id
 from quorumlog.proto import batch_pb2, entry_pb2

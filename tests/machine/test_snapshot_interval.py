@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.node.machine.snapshot import SnapshotCapture
-from quorumlog.node.machine.state_interval import LOG_PER_SNAPSHOT, SEGMENTS_MAX, SnapshotInterval
+from quorumlog.node.machine.snapshot import LOG_PER_SNAPSHOT, SEGMENTS_MAX, SnapshotCapture, SnapshotInterval
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.errors import SnapshotLost
 from quorumlog.storage.log import Log

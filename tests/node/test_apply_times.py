@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from quorumlog.node.raft_group.apply_times import MAX_RUNS, SPREAD_MS, ApplyTimes
+from quorumlog.node.raft_group.stopwatch import MAX_RUNS, SPREAD_MS, ApplyTimes
 
 
 def test_one_run_describes_a_log_with_right_clocks() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from quorumlog.client import AsyncClient, InvalidRequest, Topic, UnknownOption, UnknownPartition
 from quorumlog.node.cleaner import cleaner, planner, survey
-from quorumlog.node.cleaner.limit_survey import LimitSurvey
+from quorumlog.node.cleaner.survey import LimitSurvey
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.topics import TopicSettings
 from tests.node.conftest import StartNode

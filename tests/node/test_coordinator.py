@@ -11,8 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumlog.node.machine.group.group import Group
-from quorumlog.node.machine.group.member import Member
+from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.service.group import coordinator as module

@@ -14,7 +14,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.node.config.node_config import ConfigError
 from quorumlog.node.config.parse import Address
-from quorumlog.node.http import connection as http_connection
+from quorumlog.node.http import server as http_server
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
 from tests.node.conftest import StartNode
@@ -304,7 +304,7 @@ async def test_what_is_not_http_is_refused(web: LocalNode) -> None:
 async def test_who_does_not_finish_a_head_in_time_is_cut_off(
     web: LocalNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(http_connection, "REQUEST_S", 0.05)
+    monkeypatch.setattr(http_server, "REQUEST_S", 0.05)
     assert await raw(web, b"GET / HTTP/1.1\r\nHost: local") == b""
     first = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n"
     # Nor is a second one waited for on the same connection.
@@ -312,7 +312,7 @@ async def test_who_does_not_finish_a_head_in_time_is_cut_off(
 
 
 async def test_connections_are_bounded(web: LocalNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http_connection, "MAX_CONNECTIONS", 2)
+    monkeypatch.setattr(http_server, "MAX_CONNECTIONS", 2)
     held = [await asyncio.open_connection(*address(web).split(":")) for _ in range(2)]
     await until(lambda: len(web.http._server._state.connections) == 2)
     assert await raw(web, b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n") == b""

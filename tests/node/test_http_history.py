@@ -8,11 +8,11 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.cleaner import cleaner, planner
-from quorumlog.node.http import topic_sizes
+from quorumlog.node.http import topic_views
 from quorumlog.node.http.history.events import EVENTS_MAX, Events
 from quorumlog.node.http.history.history import History
+from quorumlog.node.http.history.samplers import TopicSampler
 from quorumlog.node.http.history.series import POINTS, SERIES_MAX, SeriesSet
-from quorumlog.node.http.history.topic_watch import TopicSampler
 from quorumlog.raft.base.status import PeerState
 from tests.node.conftest import StartNode
 from tests.node.test_compaction import send, until
@@ -24,8 +24,8 @@ from tests.support.web import get
 @pytest.fixture
 async def node(start_node: StartNode, monkeypatch: pytest.MonkeyPatch) -> LocalNode:
     monkeypatch.setattr(History, "start", lambda self: None)
-    monkeypatch.setattr(topic_sizes, "_WAIT_S", TIMEOUT_S)
-    monkeypatch.setattr(topic_sizes, "_REST", 0)
+    monkeypatch.setattr(topic_views, "_WAIT_S", TIMEOUT_S)
+    monkeypatch.setattr(topic_views, "_REST", 0)
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
     monkeypatch.setattr(planner, "COMPACT_BYTES", 1)
     return await start_node(http__listen="127.0.0.1:0", log__segment_entries="7")

@@ -13,7 +13,7 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.cleaner import cleaner, planner
-from quorumlog.node.http.records import scan, walk
+from quorumlog.node.http.records import scan
 from quorumlog.node.http.records import views as record_views
 from quorumlog.node.http.records.record_filter import JSON_BYTES_MAX, RecordFilter
 from quorumlog.node.raft_group import yield_budget
@@ -76,7 +76,7 @@ async def test_a_search_finds_what_a_consumer_reads(
     expected = [list(await read(client, partition)) for partition in range(2)]
     assert all(0 < len(kept) < len(each) for kept, each in zip(expected, sent, strict=True))
     for window, limit in ((1, 100), (300, 7), (65536, 23)):
-        monkeypatch.setattr(walk, "WINDOW_BYTES", window)
+        monkeypatch.setattr(scan, "WINDOW_BYTES", window)
         for order, direction in (("oldest", 1), ("newest", -1)):
             found = (await search(node, order=order, limit=limit))[::direction]
             assert [[each["offset"] for each in found if each["partition"] == n] for n in (0, 1)] == expected
@@ -121,7 +121,7 @@ async def test_the_loop_runs_within_a_batch(node: LocalNode, monkeypatch: pytest
     await node.produce(batch_of("users", [b"hay"] * 5))
     group = node.raft_group
     under_way = scan.Scan(group.executor, RecordFilter({}), 100, lambda *_: {})
-    walks = [walk.PartitionCursor(group, group.reader.place("users", 0), 0, backwards=False)]
+    walks = [scan.PartitionCursor(group, group.reader.place("users", 0), 0, backwards=False)]
     task, seen = asyncio.ensure_future(under_way.run(walks)), set()
     while not task.done():
         seen.add(under_way.scanned)

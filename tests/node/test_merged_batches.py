@@ -21,7 +21,7 @@ from quorumlog.client import AsyncClient, Client, ProducerRecord, Record
 from quorumlog.local.addresses import free_addresses
 from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner
-from quorumlog.node.http.records import walk
+from quorumlog.node.http.records import scan
 from quorumlog.node.machine import feature_level
 from quorumlog.node.raft_group import reader
 from quorumlog.proto import delays
@@ -134,7 +134,7 @@ async def observe(node: LocalNode, client: AsyncClient) -> dict[str, object]:
 async def test_merging_is_invisible(
     node: LocalNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(walk, "WINDOW_BYTES", 3_000)
+    monkeypatch.setattr(scan, "WINDOW_BYTES", 3_000)
     await fill(client)
     async with client.consumer(TOPIC, group="group") as consumer:
         for _ in range(30):

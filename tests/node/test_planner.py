@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from quorumlog.node.cleaner import lag, layout, planner
+from quorumlog.node.cleaner import layout, planner
+from quorumlog.node.cleaner.cleaner import CleanerLag
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
 from quorumlog.node.cleaner.plan import Piece
 from quorumlog.node.config.retention_limits import RetentionLimits
@@ -239,7 +240,7 @@ def test_moves_write_each_byte_at_most_four_times(size):
 
 def test_the_cleaner_is_behind_if_due_work_does_not_shrink_for_a_period():
     def alarms(due_bytes):
-        watch = lag.CleanerLag()
+        watch = CleanerLag()
         return [second for second in range(0, 8000, 10) if watch.problems(due_bytes(second), second)]
 
     assert alarms(lambda second: 10_000 - second) == []

@@ -27,9 +27,8 @@ from quorumlog.node import sockets
 from quorumlog.node.config.node_config import ConfigError
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security import logins as logins_module
-from quorumlog.node.security.attempts import OF_ADDRESS, OF_USER, LoginRateLimiter
 from quorumlog.node.security.grants import Grants
-from quorumlog.node.security.logins import Logins
+from quorumlog.node.security.logins import OF_ADDRESS, OF_USER, LoginRateLimiter, Logins
 from quorumlog.proto import entry_pb2, service_pb2_grpc
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.batch import Record, encode_batch
@@ -322,7 +321,7 @@ async def test_a_node_that_has_just_started_signs_no_one_in(
 def test_other_names_ports_and_addresses_of_a_machine_give_no_more_guesses(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("quorumlog.node.security.attempts.REMEMBERED_MAX", 300)
+    monkeypatch.setattr("quorumlog.node.security.logins.REMEMBERED_MAX", 300)
     attempts = LoginRateLimiter()
     made = [attempts.begin(f"ipv6:%5B2001:db8::{n}%5D:{n}", f"user{n}", 1e6) for n in range(500)]
     assert sum(made) == OF_ADDRESS.burst

@@ -18,7 +18,7 @@ from quorumlog.client.base.errors import OffsetOutOfRange, QuorumlogError
 from quorumlog.client.base.records import Record
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.transaction.processor import AsyncProcessor
-from quorumlog.node.machine.context import STAMP_BITS
+from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.proto import entry_pb2, service_pb2
 from tests.simulation.loop import SimulatedLoop
 from tests.simulation.program import Program

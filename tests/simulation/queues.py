@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.queue import AsyncQueue
-from quorumlog.node.machine.context import STAMP_BITS
 from quorumlog.node.machine.group.settled import runs_of
+from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import topic_of
 from tests.simulation.groups import GroupHistory, Workers

@@ -20,7 +20,7 @@ from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import NodeDirectory
 from quorumlog.node.config.node_config import Config, RawSetting, build
 from quorumlog.node.config.parse import Address
-from quorumlog.node.grpc.front import GrpcListener
+from quorumlog.node.grpc.listener import GrpcListener
 from quorumlog.node.http.listener import HttpListener
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.node import Node

@@ -11,9 +11,15 @@ from typing import Any
 
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
-from quorumlog.node.http.history.node_watch import NodeSampler
+from quorumlog.node.http.history.samplers import (
+    ZERO_RATES,
+    AskPeers,
+    NodeSampler,
+    PeerSampler,
+    Rates,
+    TopicSampler,
+)
 from quorumlog.node.http.history.series import POINTS, STEP_S, Columns, Series, SeriesSet
-from quorumlog.node.http.history.topic_watch import ZERO_RATES, AskPeers, PeerSampler, Rates, TopicSampler
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import LEVEL_3_GROUPS
 from quorumlog.node.machine.machine import LogMachine

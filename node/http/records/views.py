@@ -10,12 +10,11 @@ from starlette.responses import JSONResponse, Response, StreamingResponse
 
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
-from quorumlog.node.http.call import HttpCall
 from quorumlog.node.http.records.live_tail import EVENT_RECORDS, LiveTails
 from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import record_detail, record_preview
-from quorumlog.node.http.records.scan import Scan
-from quorumlog.node.http.records.walk import PartitionCursor
+from quorumlog.node.http.records.scan import PartitionCursor, Scan
+from quorumlog.node.http.viewers import HttpCall
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal

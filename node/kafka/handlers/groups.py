@@ -9,7 +9,7 @@ from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
 from quorumlog.node.kafka.handlers.membership import coordinating
-from quorumlog.node.kafka.handlers.operations import group_operations
+from quorumlog.node.kafka.handlers.metadata import group_operations
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.yield_budget import sliced
 from quorumlog.node.service.group.classic.rebalance import ClassicMember, Rebalancer, State

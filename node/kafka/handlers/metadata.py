@@ -11,12 +11,12 @@ from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields, fields_of
 from quorumlog.node.kafka.codec.writer import encode, encode_around
-from quorumlog.node.kafka.handlers.operations import cluster_operations, topic_operations
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.raft_group.leadership import depends_on_state
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_audit_topic
 from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.service.call import Caller
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -27,6 +27,21 @@ _PARTITIONS_PER_PAGE: Final = 2_000
 _BROKERS: Final = 1  # an endpoint type; the other is controllers
 _INDEX: Final = struct.Struct(">hi")  # a partition begins with its error code and its number
 _NO_ID: Final = bytes(16)
+
+_READ, _WRITE, _CREATE, _DELETE, _ALTER, _DESCRIBE = (1 << bit for bit in range(3, 9))
+_CLUSTER_ACTION, _DESCRIBE_CONFIGS, _ALTER_CONFIGS, _IDEMPOTENT_WRITE = (1 << bit for bit in range(9, 13))
+
+_TOPIC: Final = {
+    Method.FETCH: _READ,
+    Method.PRODUCE: _WRITE,
+    Method.DESCRIBE_TOPIC: _DESCRIBE | _DESCRIBE_CONFIGS,
+    Method.CONFIGURE_TOPIC: _CREATE | _DELETE | _ALTER | _ALTER_CONFIGS,
+}
+_GROUP: Final = {Method.JOIN_GROUP: _READ, Method.DESCRIBE_GROUP: _DESCRIBE, Method.DELETE_GROUP: _DELETE}
+_CLUSTER: Final = {
+    Method.PRODUCE: _IDEMPOTENT_WRITE,
+    Method.SET_SETTING: _CREATE | _ALTER | _CLUSTER_ACTION | _ALTER_CONFIGS,
+}
 
 
 async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
@@ -169,3 +184,19 @@ async def describe_topic_partitions(call: KafkaCall, request: Fields) -> Fields:
         if numbers and numbers.stop < len(topic.partitions):
             return {"topics": topics, "next_cursor": {"topic_name": name, "partition_index": numbers.stop}}
     return {"topics": topics}
+
+
+def topic_operations(caller: Caller, name: str) -> int:
+    """Return the caller's authorized operations on a topic, as Kafka ACL bits."""
+    return sum(bits for method, bits in _TOPIC.items() if caller.calling(method).sees(name))
+
+
+def group_operations(caller: Caller, name: str) -> int:
+    """Return the caller's authorized operations on a group, as Kafka ACL bits."""
+    return sum(bits for method, bits in _GROUP.items() if caller.calling(method).sees_group(name))
+
+
+def cluster_operations(caller: Caller) -> int:
+    """Return the caller's authorized operations on the cluster, as Kafka ACL bits."""
+    granted = sum(bits for method, bits in _CLUSTER.items() if caller.calling(method).sees("*"))
+    return granted | _DESCRIBE | _DESCRIBE_CONFIGS

@@ -7,9 +7,8 @@ from functools import partial
 from itertools import zip_longest
 from typing import Any, Final
 
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL, FeatureLevel
-from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import Refused, TopicArchived, table_full
 from quorumlog.node.machine.topics import Topics, unknown_id
 from quorumlog.proto import entry_pb2

@@ -17,9 +17,8 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from quorumlog.node.machine.archive.archives import Archives
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL, FeatureLevel
-from quorumlog.node.machine.part import Handler, Part, Parts, Saved
+from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import RecordsRedacted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2

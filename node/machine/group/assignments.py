@@ -6,12 +6,11 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.group.ownership import NO_ONE, Ownership
-from quorumlog.node.machine.part import Handler, Part, Parts
+from quorumlog.node.machine.part import Context, Handler, Part, Parts
 from quorumlog.node.machine.result import PartitionsAssigned, PartitionsTaken, Refused
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2

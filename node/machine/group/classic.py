@@ -8,12 +8,10 @@ from copy import deepcopy
 from itertools import count
 from typing import Any
 
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
-from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.groups import Groups
-from quorumlog.node.machine.group.member import Member
-from quorumlog.node.machine.part import Handler, Part, Parts
+from quorumlog.node.machine.part import Context, Handler, Part, Parts
 from quorumlog.node.machine.result import GroupConfigured, Refused
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2

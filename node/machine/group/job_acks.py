@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.settled import Failure, Run, Settled, runs_of
-from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
+from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
 from quorumlog.node.machine.result import RecordsSettled, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2

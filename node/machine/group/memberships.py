@@ -6,11 +6,9 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.groups import Groups
-from quorumlog.node.machine.group.member import Member
-from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
+from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
 from quorumlog.node.machine.result import MemberJoined, MembersLeft, Refused, table_full
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2

@@ -7,12 +7,11 @@ from functools import partial
 from itertools import repeat
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.machine.group.group import MAX_EVENTS, Group
 from quorumlog.node.machine.group.groups import FAIR_METADATA_BYTES, MAX_ALL_METADATA, Groups
 from quorumlog.node.machine.group.memberships import unknown_member
-from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
+from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
 from quorumlog.node.machine.result import GroupSought, OffsetsCommitted, Refused
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2

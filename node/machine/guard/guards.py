@@ -8,9 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorumlog.node.machine.context import Context
 from quorumlog.node.machine.guard.recent_keys import RecentKeys
-from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
+from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
 from quorumlog.node.machine.result import GuardHeld, Refused
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2

@@ -13,8 +13,7 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Final
 
-from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.part import Part, Parts
+from quorumlog.node.machine.part import Context, Part, Parts
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.offset_index import PartitionKey
 

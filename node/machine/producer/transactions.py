@@ -14,8 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorumlog.node.machine.context import Context
-from quorumlog.node.machine.part import CommandPosition, Handler, Part, Parts
+from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
 from quorumlog.node.machine.producer.producer import Producer
 from quorumlog.node.machine.producer.producers import Producers
 from quorumlog.node.machine.result import LastTransaction, Refused, Transacted

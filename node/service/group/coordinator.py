@@ -13,9 +13,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from itertools import islice
 from typing import Final
 
-from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.groups import Groups
-from quorumlog.node.machine.group.member import Member
 from quorumlog.node.machine.group.ownership import NO_ONE
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topics

@@ -8,8 +8,7 @@ import logging
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from quorumlog.node.machine.group.group import Group
-from quorumlog.node.machine.group.member import Member
+from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup

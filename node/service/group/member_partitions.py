@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from quorumlog.node.machine.context import STAMP_BITS
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.session_tokens import token_at

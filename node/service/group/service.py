@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from functools import cache, partial
 from typing import Any, Final
 
-from quorumlog.node.machine.context import STAMP_BITS
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.ownership import NO_ONE, Ownership
+from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_all, propose_one

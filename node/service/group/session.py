@@ -8,8 +8,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
-from quorumlog.node.machine.group.group import Group
-from quorumlog.node.machine.group.member import Member
+from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.result import MemberJoined, Refused
 from quorumlog.node.raft_group.leadership import not_leader
