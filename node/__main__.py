@@ -19,7 +19,7 @@ import sys
 from collections.abc import Sequence
 
 from quorumlog.node.assembly import assemble
-from quorumlog.node.config.data_directory import DirectoryCopied, DirectoryDamaged, DirectoryRefused
+from quorumlog.node.config.data_directory import DirectoryCopied, DirectoryCorrupt, DirectoryRefused
 from quorumlog.node.config.node_config import Config, ConfigError, add_flags, build, effective, gather
 from quorumlog.node.logs.audit import write_audit_to
 from quorumlog.node.logs.output import try_write, write_log
@@ -68,7 +68,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 0
     logging.setLogRecordFactory(record_with_ids)
     write_log(config.node_id, config.logging_level, config.logging_format)
-    logging.getLogger("grpc._cython.cygrpc").addFilter(_is_news)
+    logging.getLogger("grpc._cython.cygrpc").addFilter(_is_worth_logging)
     try:
         write_audit_to(config.audit_file)
     except OSError as error:
@@ -77,7 +77,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return run(config)
 
 
-def _is_news(record: logging.LogRecord) -> bool:
+def _is_worth_logging(record: logging.LogRecord) -> bool:
     """Filter out the tracebacks that gRPC logs when a client disconnects or misuses a built-in service.
 
     A client could flood the log with them. Errors in this project's services are logged elsewhere.
@@ -101,7 +101,7 @@ def run(config: Config) -> int:
     except SnapshotLost as error:  # everything else is intact, and the error says what to do
         logger.critical("cannot start: %s", error)
         return EXIT_DAMAGED
-    except (DamagedHardState, Corrupt, DirectoryDamaged) as error:
+    except (DamagedHardState, Corrupt, DirectoryCorrupt) as error:
         logger.critical("cannot start: %s; %s", error, WHEN_DAMAGED)
         return EXIT_DAMAGED
     except DirectoryCopied as error:

@@ -87,7 +87,7 @@ class Report:
     findings: list[Finding] = field(default_factory=list)  # corruption
     notes: list[str] = field(default_factory=list)  # normal after a crash, or repaired at the next start
 
-    def damage(self, error: Corrupt) -> None:
+    def add_finding(self, error: Corrupt) -> None:
         """Add a finding."""
         self.findings.append(Finding(error.file, error.position, error.entry, error.reason))
 
@@ -153,7 +153,7 @@ class Verifier:
                 raise Corrupt(MANIFEST_NAME, 0, None, "the file is missing")
             manifest = Manifest.decode(data, identity)
         except Corrupt as corruption:
-            self.report.damage(corruption)
+            self.report.add_finding(corruption)
             return
         if manifest.is_installing:
             raise CannotVerify(
@@ -162,7 +162,9 @@ class Verifier:
         bases = sorted(base for base in listing.logs if base >= manifest.first_base)
         if not bases or bases[0] != manifest.first_base:
             name = file_name(manifest.first_base, "log")
-            self.report.damage(Corrupt(name, 0, manifest.first_base, "the log's first segment is missing"))
+            self.report.add_finding(
+                Corrupt(name, 0, manifest.first_base, "the log's first segment is missing")
+            )
             return
         self.report.first_index, self.report.segments = bases[0], len(bases)
         self.report.bytes = sum(listing.logs[base] for base in bases)
@@ -170,18 +172,18 @@ class Verifier:
             f"{name}: incomplete; the next start removes it" for name in listing.leftovers
         )
         headers = {base: self._header(base, identity) for base in bases}
-        whole = set()
+        intact = set()
         for base, after in pairwise(bases):
             neighbours = self._neighbours(base, after, headers, manifest)
             if neighbours is not None and self._check_sealed(neighbours, identity, listing):
-                whole.add(base)
+                intact.add(base)
         self._check_last(bases[-1], headers[bases[-1]])
         for base in sorted(listing.snapshots & set(bases)):
             self._passes(check_snapshot(self._source(base, "state"), base))
         for base, after in pairwise(bases):
             if base in listing.offset_indexes:
                 self._passes(check_offset_index(self._source(base, "view"), base, after))
-        replay = _Replay(self.report, self._directory, listing, bases, whole)
+        replay = _Replay(self.report, self._directory, listing, bases, intact)
         replay.run()
         self._check_archive(SegmentDirectory(self._files, group / "archive"), replay.archived())
 
@@ -195,7 +197,7 @@ class Verifier:
                 check = archive.begin_check(archive_file(file))
                 check.step(check.size + 1)
             except Corrupt as corruption:
-                self.report.damage(corruption)
+                self.report.add_finding(corruption)
 
     def _check_hard_state(self, group: Path, identity: LogIdentity, *, is_new: bool) -> None:
         try:
@@ -206,7 +208,7 @@ class Verifier:
                     "the directory has lost entries or votes that it confirmed to its peers"
                 )
         except DamagedHardState as error:
-            self.report.damage(Corrupt("term", 0, None, str(error)))
+            self.report.add_finding(Corrupt("term", 0, None, str(error)))
 
     def _header(self, base: int, identity: LogIdentity) -> SegmentHeader | None:
         name = file_name(base, "log")
@@ -214,7 +216,7 @@ class Verifier:
             page = self._source(base, "log").read(0, SEGMENT_HEADER_BYTES)
             return SegmentHeader.decode(page, identity, base, name)
         except Corrupt as corruption:
-            self.report.damage(corruption)
+            self.report.add_finding(corruption)
             return None
 
     def _neighbours(
@@ -225,7 +227,7 @@ class Verifier:
         if following is not None and following.previous_base != base:
             missing = following.previous_base
             reason = f"the file is missing: segment {after} refers to it as its predecessor"
-            self.report.damage(Corrupt(file_name(missing, "log"), 0, missing, reason))
+            self.report.add_finding(Corrupt(file_name(missing, "log"), 0, missing, reason))
             return None
         if own is None:
             return None
@@ -257,13 +259,13 @@ class Verifier:
         size = source.file.size()
         slots = ReadSlots(source.read(0, SEGMENT_HEADER_BYTES), base)
         if slots.bad_count == 2:
-            self.report.damage(Corrupt(source.name, 1024, None, "both sync slots are corrupt"))
+            self.report.add_finding(Corrupt(source.name, 1024, None, "both sync slots are corrupt"))
         if slots.is_followed:
             reason = "the next segment is missing, although this segment's sync slots refer to it"
-            self.report.damage(Corrupt(source.name, 1024, None, reason))
+            self.report.add_finding(Corrupt(source.name, 1024, None, reason))
         found = scan(source.file, source.name, header, size, synced_end=slots.position)
         for corruption in found.corruptions:
-            self.report.damage(corruption)
+            self.report.add_finding(corruption)
         self.report.last_index = base + len(found.slots) - 1
         torn = 0 if found.corruptions else count_nonzero_tail(source.file, found.end, size)
         if torn:
@@ -277,7 +279,7 @@ class Verifier:
                 pass
         except Corrupt as corruption:
             if keep:
-                self.report.damage(corruption)
+                self.report.add_finding(corruption)
             return False
         return True
 
@@ -293,13 +295,18 @@ class _Replay:
     """
 
     def __init__(
-        self, report: Report, directory: SegmentDirectory, listing: Listing, bases: list[int], whole: set[int]
+        self,
+        report: Report,
+        directory: SegmentDirectory,
+        listing: Listing,
+        bases: list[int],
+        intact: set[int],
     ) -> None:
         self._report = report
         self._directory = directory
         self._listing = listing
         self._bases = bases
-        self._whole = whole
+        self._whole = intact
         self._machine: LogMachine | None = None
 
     def run(self) -> None:
@@ -369,7 +376,7 @@ class _Replay:
                 (at for at, pair in enumerate(zip(found, expected, strict=False)) if pair[0] != pair[1]),
                 min(len(found), len(expected)),
             )
-            self._report.damage(Corrupt(name, position, None, "differs from a replay of the log"))
+            self._report.add_finding(Corrupt(name, position, None, "differs from a replay of the log"))
 
     def _read(self, base: int, suffix: str) -> bytes | None:
         return read_file(self._directory.files, self._directory.file(base, suffix))

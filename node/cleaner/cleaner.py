@@ -111,7 +111,7 @@ class _Term:
         """Run one pass, and return what blocks the cleaner."""
         if self._config.clean_bytes_per_s and not self._busy:
             await self._rewriter.abandon_unpublished()
-        facts = await self._look()
+        facts = await self._collect()
         if self._is_outdated(facts):
             return []
         began_s = self._loop.time()
@@ -162,9 +162,9 @@ class _Term:
             nothing = proposal_of(self._raft_group, [entry_pb2.Operation(move_starts=entry_pb2.MoveStarts())])
             await self._consensus.propose(replace(nothing, rolls=True), PROPOSAL_S)
 
-    async def _look(self) -> Facts:
+    async def _collect(self) -> Facts:
         began_s, busy = self._loop.time(), self._busy  # a round that ends meanwhile outdates the facts
-        facts = await self._survey.look(self._config.retention.agreed(self._machine.log_limits))
+        facts = await self._survey.collect(self._config.retention.agreed(self._machine.log_limits))
         looked_s = self._loop.time()
         self._pause_s = _SHARE * (looked_s - began_s)
         facts.is_backing_up = self._raft_group.backup_leases.is_held

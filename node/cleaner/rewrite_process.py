@@ -32,13 +32,13 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
         text=True,
         env=child.environment,
     )
-    conversing = asyncio.create_task(asyncio.to_thread(_converse, process, orders))
+    communicating = asyncio.create_task(asyncio.to_thread(_communicate, process, orders))
     try:
-        outcomes = await asyncio.shield(conversing)
+        outcomes = await asyncio.shield(communicating)
         archive.take_in_all(orders, outcomes)
     except BaseException:
         process.kill()
-        await asyncio.wait([conversing])
+        await asyncio.wait([communicating])
         raise
     finally:
         with suppress(OSError):  # else the next start removes them; another error would hide a cancellation
@@ -47,7 +47,7 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
     return outcomes
 
 
-def _converse(process: subprocess.Popen[str], orders: Sequence[RewriteRequest]) -> list[Outcome]:
+def _communicate(process: subprocess.Popen[str], orders: Sequence[RewriteRequest]) -> list[Outcome]:
     """Send the orders to the process, and return their outcomes once it has exited."""
     assert process.stdin is not None
     assert process.stdout is not None

@@ -113,17 +113,17 @@ class Rewriter:
         written: list[_Written] = []
         for rewrite, own in zip(rewrites, orders, strict=True):
             results = [next(outcomes) for _ in own]
-            condensed = [each for each in results if isinstance(each, RewriteResult)]
-            if len(condensed) == len(results):
-                written.append((rewrite, condensed))
+            rewritten = [each for each in results if isinstance(each, RewriteResult)]
+            if len(rewritten) == len(results):
+                written.append((rewrite, rewritten))
             elif problem := self._problem(results):
                 failures[rewrite.topic.topic_id] = problem
-        for each in (each for _, condensed in written for each in condensed):
+        for each in (each for _, rewritten in written for each in rewritten):
             self._stats.read_bytes += each.read_bytes
             self._stats.written_bytes += sum(each.sizes)
         if flat:
-            written = await self._spread(written)
-        return failures | await self._name([each for each in written if self._is_wanted(each[0])])
+            written = await self._copy_to_majority(written)
+        return failures | await self._publish([each for each in written if self._is_wanted(each[0])])
 
     async def _orders(self, rewrite: Rewrite, keep_free_bytes: int) -> AsyncIterator[RewriteRequest]:
         topic, compaction = rewrite.topic, rewrite.compaction or Compaction(0, 0)
@@ -184,7 +184,7 @@ class Rewriter:
             self._log.report(error)
         return str(error)
 
-    async def _spread(self, written: list[_Written]) -> list[_Written]:
+    async def _copy_to_majority(self, written: list[_Written]) -> list[_Written]:
         """Copy the new files to a majority, and return the rewrites that succeeded.
 
         A retry offers the same files.
@@ -192,7 +192,7 @@ class Rewriter:
         try:
             for attempt in count(1):
                 written = [each for each in written if self._is_wanted(each[0])]
-                files = [file for _, condensed in written for each in condensed for file in each.files]
+                files = [file for _, rewritten in written for each in rewritten for file in each.files]
                 try:
                     if files:
                         await self._raft_group.consensus.spread(files, SPREAD_S)
@@ -219,15 +219,15 @@ class Rewriter:
         # A partition that was added during the survey may have records in the segments that it covers.
         return topic.settings == rewrite.topic.settings and len(topic.partitions) == len(rewrite.topic.starts)
 
-    async def _name(self, written: Sequence[_Written]) -> dict[int, str]:
-        changes = [self._change(rewrite, condensed) for rewrite, condensed in written]
+    async def _publish(self, written: Sequence[_Written]) -> dict[int, str]:
+        changes = [self._change(rewrite, rewritten) for rewrite, rewritten in written]
         operations = [entry_pb2.Operation(archive_topic=change) for change in changes]
         failures: dict[int, str] = {}
         refusals = await run_each(self._raft_group, operations)
-        for (rewrite, condensed), change, refusal in zip(written, changes, refusals, strict=True):
-            if refusal is None and condensed:
+        for (rewrite, rewritten), change, refusal in zip(written, changes, refusals, strict=True):
+            if refusal is None and rewritten:
                 done = "compacted" if rewrite.compaction else "archived"
-                size = sum(sum(each.sizes) for each in condensed)
+                size = sum(sum(each.sizes) for each in rewritten)
                 logger.info(
                     "%s: %s up to entry %d, %d bytes", rewrite.topic.name, done, change.next_base, size
                 )
@@ -235,22 +235,22 @@ class Rewriter:
                 failures[change.topic_id] = str(refusal)
         return failures
 
-    def _change(self, rewrite: Rewrite, condensed: Sequence[RewriteResult]) -> entry_pb2.ArchiveTopic:
-        topic, results = rewrite.topic, iter(condensed)
+    def _change(self, rewrite: Rewrite, rewritten: Sequence[RewriteResult]) -> entry_pb2.ArchiveTopic:
+        topic, results = rewrite.topic, iter(rewritten)
         change = entry_pb2.ArchiveTopic(topic_id=topic.topic_id, replaces=topic.archived.raft_index)
         _fill(change, rewrite.layout, results)
         if rewrite.undo is not None:
             _fill(change.undo, rewrite.undo, results)
         if rewrite.compaction is not None:
             change.newest_only, change.tombstones_before = True, rewrite.compaction.tombstones_before
-            _add_results(change, condensed)
+            _add_results(change, rewritten)
         if rewrite.layout.progress is not None:
             change.progress.CopyFrom(entry_pb2.CompactionProgress(**rewrite.layout.progress._asdict()))
             if rewrite.compaction is not None:
-                _add_step(change, rewrite.layout.pieces, condensed)
+                _add_step(change, rewrite.layout.pieces, rewritten)
         if self._machine.feature_level >= 3:
             change.keeps_undo = rewrite.compaction is None
-            change.records_written = sum(each.records for each in condensed)
+            change.records_written = sum(each.records for each in rewritten)
         else:
             change.dirty_bytes = change.dirty_since_ms = 0
         return change
@@ -271,8 +271,8 @@ def _fill(
             change.sizes.append(part[1])
 
 
-def _add_results(change: entry_pb2.ArchiveTopic, condensed: Sequence[RewriteResult]) -> None:
-    for result in condensed:
+def _add_results(change: entry_pb2.ArchiveTopic, rewritten: Sequence[RewriteResult]) -> None:
+    for result in rewritten:
         change.records += result.records
         change.tombstones += result.tombstones
         change.dirty_bytes += result.young_bytes
@@ -283,12 +283,12 @@ def _add_results(change: entry_pb2.ArchiveTopic, condensed: Sequence[RewriteResu
 
 
 def _add_step(
-    change: entry_pb2.ArchiveTopic, pieces: Sequence[Piece], condensed: Sequence[RewriteResult]
+    change: entry_pb2.ArchiveTopic, pieces: Sequence[Piece], rewritten: Sequence[RewriteResult]
 ) -> None:
     """Record the rewritten partitions in the progress, and extend the entry's totals to the whole topic."""
     progress = change.progress
     young = set(progress.young)
-    for piece, result in zip(pieces, condensed, strict=True):
+    for piece, result in zip(pieces, rewritten, strict=True):
         for column in (progress.ends, progress.records, progress.tombstones):
             column.extend([0] * (len(piece.starts) - len(column)))
         for number in _partitions(piece):

@@ -75,7 +75,7 @@ class Survey:
         self._logged_from: dict[int, tuple[int, Sequence[int]]] = {}  # by topic id, with its archive's index
         self._backlogs: dict[int, tuple[object, Backlog]] = {}  # with what they depend on
 
-    async def look(self, limits: RetentionLimits) -> Facts:
+    async def collect(self, limits: RetentionLimits) -> Facts:
         """Collect and return the current facts."""
         machine, log, now_ms = self._machine, self._log, self._consensus.retention_time_ms
         self.problems = []

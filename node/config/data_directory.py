@@ -75,7 +75,7 @@ class DirectoryCopied(DirectoryRefused):
     """The directory is a copy of a node's: it may lack the node's later acknowledgements."""
 
 
-class DirectoryDamaged(DirectoryRefused):
+class DirectoryCorrupt(DirectoryRefused):
     """The directory is incomplete, or its identity is unreadable. The node must not run with it."""
 
 
@@ -102,20 +102,20 @@ class Identity:
 
     @classmethod
     def decode(cls, file: Path, content: bytes) -> Identity:
-        """Parse the file's bytes. Raises DirectoryRefused for a newer format, DirectoryDamaged."""
+        """Parse the file's bytes. Raises DirectoryRefused for a newer format, DirectoryCorrupt."""
         text = content.decode("utf-8", errors="replace")
         first = _FORMAT.match(text)
         if first is not None and int(first[1]) not in _TEXTS:
             raise DirectoryRefused(f"{file}: format: expected at most {FORMAT}, got {first[1]}")
         match = _TEXTS[int(first[1])].fullmatch(text) if first is not None else None
         if match is None:
-            raise DirectoryDamaged(f"{file}: not a valid node identity file: {text[:80]!r}")
+            raise DirectoryCorrupt(f"{file}: not a valid node identity file: {text[:80]!r}")
         node, cluster, directory, *more = match.groups()
         if not more:
             return cls(node, cluster, bytes.fromhex(directory), UNSAID)
         found = cls(node, cluster, bytes.fromhex(directory), more[0])
         if found.encode() != content:
-            raise DirectoryDamaged(f"{file}: checksum mismatch")
+            raise DirectoryCorrupt(f"{file}: checksum mismatch")
         return found
 
 
@@ -164,7 +164,7 @@ class NodeDirectory:
     ) -> HardState:
         """Open the term and vote that belong to the open log. This completes a new directory.
 
-        `draw` gives random bytes. Raises DirectoryCopied, DirectoryDamaged, raft's DamagedHardState (or
+        `draw` gives random bytes. Raises DirectoryCopied, DirectoryCorrupt, raft's DamagedHardState (or
         Forgotten), storage's NoSpace or SyncFailed, OSError.
         """
         said = self.identity.files
@@ -172,7 +172,7 @@ class NodeDirectory:
         state = make(self.files, self.group / "term", self._expected_id, is_new=is_new)
         if said == NEW and (log.last_index or state.term):
             file = self.path / _NAME
-            raise DirectoryDamaged(
+            raise DirectoryCorrupt(
                 f"{file}: marks the directory as new, but it has data; the file is an old copy"
             )
         records = self.group / recorder.NAME
@@ -225,7 +225,7 @@ def open_directory(
 ) -> NodeDirectory:
     """Open this node's directory, creating it if needed. `draw` returns random bytes.
 
-    Raises DirectoryRefused if it belongs to another node or cluster, DirectoryDamaged, OSError, storage's
+    Raises DirectoryRefused if it belongs to another node or cluster, DirectoryCorrupt, OSError, storage's
     SyncFailed.
     """
     files = files or ReservedFiles()
@@ -268,7 +268,7 @@ def _create(
     group = path / "group-0"
     if any(files.exists(each) for each in (group, group / MANIFEST_NAME, group / "term")):
         # Generating a new id here would let a node forget which data it represents.
-        raise DirectoryDamaged(f"{path / _NAME}: missing, though the directory holds data")
+        raise DirectoryCorrupt(f"{path / _NAME}: missing, though the directory holds data")
     directory = NodeDirectory(path, Identity(node_id, cluster, draw(DIRECTORY_ID_BYTES), NEW), files)
     directory._save(directory.directory_id, NEW)
     return directory

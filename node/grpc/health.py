@@ -25,7 +25,7 @@ class Health:
         self._consensus = consensus
         self._servicer = health_aio.HealthServicer()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._said: dict[str, bool] = {}  # the last reported status, by service name
+        self._reported: dict[str, bool] = {}  # the last reported status, by service name
 
     def add_to(self, server: grpc.aio.Server) -> None:
         """Register the service; nothing is SERVING yet."""
@@ -35,12 +35,12 @@ class Health:
         """Report NOT_SERVING for reads, and start tracking the other statuses."""
         await self._set_reads(_NOT_SERVING)
         consensus = self._consensus
-        consensus.on_role.append(lambda role, term, leader_id: self._look(LEADER))
-        consensus.on_taken_over.append(partial(self._look, LEADER))
-        consensus.on_voting.append(partial(self._look, VOTER))
-        consensus.on_alarms.append(partial(self._look, INTACT))
+        consensus.on_role.append(lambda role, term, leader_id: self._update(LEADER))
+        consensus.on_taken_over.append(partial(self._update, LEADER))
+        consensus.on_voting.append(partial(self._update, VOTER))
+        consensus.on_alarms.append(partial(self._update, INTACT))
         for ability in ABILITIES:
-            self._look(ability)
+            self._update(ability)
 
     async def serving(self) -> None:
         """Report SERVING for reads."""
@@ -54,11 +54,11 @@ class Health:
         for service in READS:
             await self._servicer.set(service, status)
 
-    def _look(self, ability: str) -> None:
+    def _update(self, ability: str) -> None:
         can = ABILITIES[ability](self._consensus)
-        if self._said.get(ability) is can:
+        if self._reported.get(ability) is can:
             return
-        self._said[ability] = can
+        self._reported[ability] = can
         task = asyncio.ensure_future(self._servicer.set(ability, _SERVING if can else _NOT_SERVING))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -84,18 +84,18 @@ class HttpApp:
 
     def _route(self, path: str, handler: Handler) -> Route:
         async def handle(request: Request) -> Response:
-            response = await self._answer(request, f"GET {path}", handler)
+            response = await self._respond(request, f"GET {path}", handler)
             for name, value in _HEADERS.items():
                 response.headers.setdefault(name, value)
             return response
 
         return Route(path, handle, methods=["GET"])
 
-    async def _answer(self, request: Request, method: str, handler: Handler) -> Response:
+    async def _respond(self, request: Request, method: str, handler: Handler) -> Response:
         if request.headers.get("content-length", "0") != "0" or "transfer-encoding" in request.headers:
             # The body is never read, so close the connection to stop the client from sending it.
             return PlainTextResponse("request bodies are not accepted\n", 413, {"Connection": "close"})
-        if not self._is_our_name(request.headers.get("host", "")):
+        if not self._is_valid_host(request.headers.get("host", "")):
             return PlainTextResponse("the Host header does not match this node\n", 421)
         peer = f"{request.client.host}:{request.client.port}" if request.client is not None else "?"
         try:
@@ -104,10 +104,10 @@ class HttpApp:
             return await handler(request, viewer)
         except Exception as error:  # noqa: BLE001 - the boundary: errors.py knows each, or logs it
             refused = refused_for(error)
-            told = {"reason": refused.reason.value, "message": refused.message}
-            return JSONResponse(told, _STATUS_CODES.get(refused.reason, 500))
+            body = {"reason": refused.reason.value, "message": refused.message}
+            return JSONResponse(body, _STATUS_CODES.get(refused.reason, 500))
 
-    def _is_our_name(self, host_and_port: str) -> bool:
+    def _is_valid_host(self, host_and_port: str) -> bool:
         """Check the Host header if the port is on loopback, to prevent DNS rebinding attacks."""
         if not self._endpoint.listen.is_loopback:
             return True

@@ -56,13 +56,13 @@ class HttpConnection(H11Protocol):
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
-        if self._is_answering:
+        if self._is_responding:
             _cancel(self._head_timer)
 
     def on_response_complete(self) -> None:
         """Restart the header timeout for the next request."""
         super().on_response_complete()
-        if not self._is_answering:
+        if not self._is_responding:
             self._await_head()
 
     def pause_writing(self) -> None:
@@ -79,7 +79,7 @@ class HttpConnection(H11Protocol):
         super().connection_lost(exc)
 
     @property
-    def _is_answering(self) -> bool:
+    def _is_responding(self) -> bool:
         return self.cycle is not None and not self.cycle.response_complete
 
     def _await_head(self) -> None:

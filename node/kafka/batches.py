@@ -72,7 +72,7 @@ def is_compressed(body: bytes) -> bool:
     return records.head_of(body).attributes != compression.NONE
 
 
-def is_quick(batches: Batches) -> bool:
+def can_run_inline(batches: Batches) -> bool:
     """Return whether these batches are cheap enough to encode on the event loop."""
     slow = [row for row, _ in batches if row.encoding != ENCODING_KAFKA or row.count < row.span]
     is_plain = all(row.encoding != ENCODING_KAFKA and row.codec == batch_pb2.CODEC_NONE for row in slow)

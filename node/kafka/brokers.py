@@ -95,7 +95,9 @@ class Brokers:
             return False
         deadline = Deadline.after(self._raft_group.leader_wait_s, asyncio.get_running_loop().time)
         try:
-            await self._raft_group.freshness.reached(service_pb2.CONSISTENCY_LINEARIZABLE, 0, deadline)
+            await self._raft_group.freshness.wait_until_fresh(
+                service_pb2.CONSISTENCY_LINEARIZABLE, 0, deadline
+            )
         except (Refusal, RaftError):
             return False
         return True

@@ -53,7 +53,7 @@ _INLINE_ELEMENTS: Final = 4_096  # a Produce request with more is parsed in a th
 _PIECE_BYTES: Final = 4 * 1024  # a response whose pieces are larger on average is sent without joining them
 _PIPELINED_MAX: Final = 128
 _SIGN_IN_S: Final = 10.0
-_THROTTLE_LOOK_S: Final = 1.0  # between checks of a muted connection, since the quota may change
+_THROTTLE_POLL_S: Final = 1.0  # between checks of a muted connection, since the quota may change
 _SIZE, _HEADER = struct.Struct(">i"), struct.Struct(">hhi")
 _RESPONSE_HEADER: Final = struct.Struct(">ii")  # size, correlation id
 
@@ -415,10 +415,10 @@ class KafkaConnection(asyncio.Protocol):
     def _mute(self, debt_s: float) -> None:
         self._cancel_timer()
         self._timer = asyncio.get_running_loop().call_later(
-            min(debt_s, _THROTTLE_LOOK_S), self._look_at_debts
+            min(debt_s, _THROTTLE_POLL_S), self._check_throttle
         )
 
-    def _look_at_debts(self) -> None:
+    def _check_throttle(self) -> None:
         throttle = self._context.services.throttle
         if (debt_s := max(throttle.debt_s(*each) for each in self._debts)) > 0:
             self._mute(debt_s)

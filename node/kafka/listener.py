@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
 
 HELD_BYTES_MAX: Final = 128 * MIB  # the total size of buffered large requests
-_LOOK_S: Final = 0.02
+_POLL_S: Final = 0.02
 
 
 class KafkaListener(TcpListener[KafkaConnection]):
@@ -69,7 +69,7 @@ class KafkaListener(TcpListener[KafkaConnection]):
         while self._connections and self._loop.time() < until_s:
             for connection in [each for each in self._connections if not each.is_busy]:
                 connection.transport.close()
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
         for connection in list(self._connections):
             connection.abort()
 

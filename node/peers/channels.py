@@ -104,7 +104,7 @@ class Channels:
 
     async def lend(self, address: str, timeout_s: float) -> ChannelLease | None:
         """Return a connected channel for a stream, or None on timeout; nothing was sent then."""
-        lease = ChannelLease(self._with_room(address), self._lent)
+        lease = ChannelLease(self._with_capacity(address), self._lent)
         try:
             is_ready = await self._is_ready(lease.channel, timeout_s)
         except BaseException:
@@ -114,7 +114,7 @@ class Channels:
             lease.release()
         return lease if is_ready else None
 
-    def _with_room(self, address: str) -> grpc.aio.Channel:
+    def _with_capacity(self, address: str) -> grpc.aio.Channel:
         self._renew()
         channels = self._for_streams.setdefault(address, [])
         for channel in channels:

@@ -98,7 +98,9 @@ class _Relay:
                 if self._spans is not None:
                     self._spans.answered()
         except grpc.aio.AioRpcError as error:
-            refusal = leader_refusal(error) or self._meaning(no_response_refusal(error, "its client address"))
+            refusal = leader_refusal(error) or self._translate_error(
+                no_response_refusal(error, "its client address")
+            )
             raise refusal from error
         except asyncio.CancelledError:
             if not self._is_stopped:
@@ -106,7 +108,7 @@ class _Relay:
             unknown = Refusal(
                 Reason.OUTCOME_UNKNOWN, "the leader changed; the previous leader may have applied the request"
             )
-            raise self._meaning(unknown) from None
+            raise self._translate_error(unknown) from None
         finally:
             self._sender.cancel()
             self._leader.cancel()
@@ -154,7 +156,7 @@ class _Relay:
             self._failure = failure
             return None
 
-    def _meaning(self, refusal: Refusal) -> Exception:
+    def _translate_error(self, refusal: Refusal) -> Exception:
         """Translate a stream error for the caller.
 
         If every request has its response, no outcome is unknown.

@@ -77,7 +77,7 @@ class Router:
             seen = self._changed.count
             try:
                 if self._consensus.is_leader:
-                    return await self._do(apply, deadline - loop.time())
+                    return await self._execute(apply, deadline - loop.time())
                 return await self._forward(method, raw, call, deadline - loop.time())
             except (NotLeader, Dropped) as error:
                 failure: Exception = error
@@ -132,7 +132,7 @@ class Router:
                 raise not_leader(self._consensus)
             await self._changed.wait(seen, min(_PAUSE_S, deadline - loop.time()))
 
-    async def _do(self, apply: Apply, left_s: float) -> bytes:
+    async def _execute(self, apply: Apply, left_s: float) -> bytes:
         """Execute the write here. Confirm a refusal that depends on this node's state, or raise NotLeader."""
         leadership = Leadership(self._consensus)
         try:

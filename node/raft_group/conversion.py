@@ -39,7 +39,7 @@ _FIELD_BYTES: Final = 32  # the most that a record or header takes in a BatchBod
 _UNREADABLE: Final = b"\xff\xff"
 
 
-def is_quick(batches: Sequence[_Batch]) -> bool:
+def can_run_inline(batches: Sequence[_Batch]) -> bool:
     """Return whether these batches are small enough to translate on the event loop."""
     bodies = [body for row, body in batches if row.encoding == ENCODING_KAFKA]
     return sum(map(len, bodies)) <= _QUICK_BYTES and not any(map(is_compressed, bodies))

@@ -67,14 +67,14 @@ class ApplyTimes:
             return
         runs.append(_Run(raft_index, time_ms, now_ms, offset_ms, offset_ms))
         if len(runs) > MAX_RUNS:
-            self._thin_out(now_ms)
+            self._coalesce(now_ms)
 
     def applied_ms(self, raft_index: int, time_ms: int) -> float:
         """Return when an entry was applied. `time_ms` is the entry's time, after any rewinds."""
         run = self._runs[bisect_left(self._runs, raft_index, key=lambda each: each.raft_index)]
         return min(time_ms - run.offset_ms_min, run.applied_ms)
 
-    def _thin_out(self, now_ms: float) -> None:
+    def _coalesce(self, now_ms: float) -> None:
         kept = self._runs[:2]
         for run in self._runs[2:]:
             if run.applied_ms - kept[-2].applied_ms <= max((now_ms - run.applied_ms) / _AGE_PARTS, SPREAD_MS):

@@ -28,7 +28,7 @@ from quorumlog.proto.reason import Reason
 
 logger = logging.getLogger(__name__)
 
-_LOOK_AGAIN_S = 1.0
+_RECHECK_S = 1.0
 _OF_AUDITOR = (Grant(frozenset((PRODUCE,)), pattern((AUDIT_TOPIC,))),)
 
 
@@ -40,7 +40,7 @@ class Grants:
         self._file = file
         self._table: GrantTable | None = None
         self._stamp: tuple[int, int, int] | None = None
-        self._looked_s = time.monotonic()
+        self._checked_s = time.monotonic()
         self._raft_group: RaftGroup | None = None
         self._knows_log = True  # False while grants from before this node's start may be unapplied
         # The replicated grants and roles, and the table built from them.
@@ -92,7 +92,7 @@ class Grants:
 
     def in_file(self, client: Identity) -> Sequence[Grant] | None:
         """Return a client's grants in this node's table, or None if there is no table."""
-        self._look()
+        self._reload_if_changed()
         return self._table.of(client.name) if self._table is not None else None
 
     def _in_log(self) -> GrantTable:
@@ -103,11 +103,11 @@ class Grants:
             self._agreed = access.grants, access.roles, GrantTable.agreed(access.grants, access.roles)
         return self._agreed[2]
 
-    def _look(self) -> None:
+    def _reload_if_changed(self) -> None:
         now_s = time.monotonic()
-        if self._file is None or now_s - self._looked_s < _LOOK_AGAIN_S:
+        if self._file is None or now_s - self._checked_s < _RECHECK_S:
             return
-        self._looked_s = now_s
+        self._checked_s = now_s
         try:
             stamp = _stamp(self._file)
             if stamp == self._stamp:

@@ -61,12 +61,12 @@ class KeyMonitor:
             self._consensus.catch_up()
             if self._raft_group.is_current:  # a replay passes through keys that were retired long ago
                 try:
-                    await self._look()
+                    await self._check()
                 except RaftError as error:
                     logger.debug("failed to transfer leadership to a node that has the key: %s", error)
             await asyncio.sleep(LOOK_S)
 
-    async def _look(self) -> None:
+    async def _check(self) -> None:
         key_id, lacks_key = f"{self._encryption.key_id:08x}", self._encryption.lacks_key
         problem = f"the cluster encrypts with key {key_id}, which this node lacks"
         self._consensus.set_alarm(Alarm.KEY_MISSING, problem if lacks_key else "")

@@ -33,7 +33,7 @@ from quorumlog.proto.text import read_path
 
 logger = logging.getLogger(__name__)
 
-_LOOK_AGAIN_S = 1.0
+_RECHECK_S = 1.0
 _WARN_BEFORE = dt.timedelta(days=14)
 
 _Stamp = tuple[tuple[int, int, int], ...]  # changes when a file is replaced
@@ -68,7 +68,7 @@ class Certificates:
         self._cluster = cluster
         self._node_id = node_id
         self._lock = threading.Lock()
-        self._looked_s = time.monotonic()
+        self._checked_s = time.monotonic()
         try:
             self._stamp = _stamp(files)
             self._loaded = self._load(1)
@@ -82,9 +82,9 @@ class Certificates:
         """Return the contexts for new connections."""
         with self._lock:
             now_s = time.monotonic()
-            if now_s - self._looked_s >= _LOOK_AGAIN_S:
-                self._looked_s = now_s
-                self._look()
+            if now_s - self._checked_s >= _RECHECK_S:
+                self._checked_s = now_s
+                self._reload_if_changed()
             return self._loaded
 
     # raft.config.PeerTls
@@ -134,7 +134,7 @@ class Certificates:
         credentials = grpc.ssl_channel_credentials(loaded.authority, loaded.key, loaded.certificate)
         return loaded.generation, credentials
 
-    def _look(self) -> None:
+    def _reload_if_changed(self) -> None:
         try:
             stamp = _stamp(self._files)
             if stamp == self._stamp:

@@ -99,9 +99,9 @@ class AccessService:
         request = parse(pb.DescribeAccessRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
-        await self._raft_group.freshness.current(request, deadline)
+        await self._raft_group.freshness.ensure_current(request, deadline)
         await self._raft_group.freshness.applied(asked, deadline)
-        await self._raft_group.freshness.reached(request.consistency, asked, deadline)
+        await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
         return pb.DescribeAccessResponse(
             grants=self._machine.access.grants,
             roles=self._machine.access.roles,
@@ -114,7 +114,7 @@ class AccessService:
         """Report the caller's identity, or whether a client has a permission and why."""
         request = parse(pb.CheckAccessRequest, raw)
         asked = raft_index_after(self._machine, request.after)
-        await self._raft_group.freshness.current(request, deadline_of(call, WAIT_S))
+        await self._raft_group.freshness.ensure_current(request, deadline_of(call, WAIT_S))
         await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
         caller = call.caller
         own_name = caller.identity.name if caller.identity is not None else ""

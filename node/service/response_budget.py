@@ -81,13 +81,13 @@ class ResponseBudget:
     async def reserve(self, size: int) -> ResponseSlot:
         """Wait for this many bytes of buffer space. Raises Refusal (BUSY) on timeout."""
         if not self._has_capacity(size):
-            await self._room(size)
+            await self._wait_for_capacity(size)
         return self.hold(size)
 
     def _has_capacity(self, size: int) -> bool:
         return not self.held_bytes or self.held_bytes + size <= BYTES
 
-    async def _room(self, size: int) -> None:
+    async def _wait_for_capacity(self, size: int) -> None:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self.write_timeout_s
         while not self._has_capacity(size):
@@ -97,7 +97,7 @@ class ResponseBudget:
                     "the response buffer is full: clients have not "
                     f"read {self.held_bytes} bytes; retry later",
                 )
-            self._cut_oldest(loop.time() - _SHORT_S)
+            self._disconnect_oldest(loop.time() - _SHORT_S)
             await self._released.wait(self._released.count, _LOOK_AGAIN_S)
 
     def hold(self, size: int) -> ResponseSlot:
@@ -130,9 +130,9 @@ class ResponseBudget:
             before_s = loop.time() - self.write_timeout_s
             overdue = sum(slot.since_s <= before_s and not slot.is_cut for slot in self._slots)
             for _ in range(overdue - _OVERDUE_MAX):
-                self._cut_oldest(before_s)
+                self._disconnect_oldest(before_s)
 
-    def _cut_oldest(self, before_s: float) -> None:
+    def _disconnect_oldest(self, before_s: float) -> None:
         for slot in self._slots:
             if slot.since_s <= before_s and not slot.is_cut and slot.peer:
                 slot.is_cut = True

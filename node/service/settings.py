@@ -94,7 +94,7 @@ class SettingsService:
         """List the replicated settings, and those of this node's configuration."""
         request = parse(service_pb2.DescribeSettingsRequest, raw)
         asked = raft_index_after(self._machine, request.after)
-        await self._raft_group.freshness.current(request, deadline_of(call, WAIT_S))
+        await self._raft_group.freshness.ensure_current(request, deadline_of(call, WAIT_S))
         await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
         (policy,) = (name for name, number in _POLICIES.items() if number == self._machine.sync_policy)
         sync = service_pb2.Setting(
@@ -212,9 +212,9 @@ class QuotaService:
         request = parse(pb.ListQuotasRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
-        await self._raft_group.freshness.current(request, deadline)
+        await self._raft_group.freshness.ensure_current(request, deadline)
         await self._raft_group.freshness.applied(asked, deadline)
-        await self._raft_group.freshness.reached(request.consistency, asked, deadline)
+        await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
         return pb.ListQuotasResponse(
             quotas=[entry_pb2.SetQuota(**quota._asdict()) for quota in self._machine.quotas],
             token=token_at(self._machine, self._machine.applied_index),

@@ -25,7 +25,7 @@ _UNITS: Final = {WRITING: "bytes", READING: "bytes", ASKING: "requests"}
 
 _BURST_S: Final = 1.0  # the burst allowance, in seconds of quota
 _WAIT_S: Final = 1.0  # the longest wait of a unary request
-_LOOK_S: Final = 1.0  # between checks while waiting, since the quota may change
+_POLL_S: Final = 1.0  # between checks while waiting, since the quota may change
 _OWNERS_MAX: Final = 10_000  # whose debts are remembered
 
 
@@ -57,7 +57,7 @@ class Throttle:
         """Wait until the owner may write or read this much; return the wait in ms."""
         began_s = asyncio.get_running_loop().time()
         while (left_s := self._charge(owner, kind, size)) > 0:  # noqa: ASYNC110 - time is what it waits for
-            await asyncio.sleep(min(left_s, _LOOK_S))
+            await asyncio.sleep(min(left_s, _POLL_S))
         return self._held(owner, kind, began_s)
 
     async def allow(self, owner: str, kind: str, size: int) -> int:

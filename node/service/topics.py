@@ -200,7 +200,7 @@ class TopicService:
         require_topic(call.caller, self._machine, request.name)
         deadline = deadline_of(call, WAIT_S)
         await self._fresh(request, deadline)
-        topic = await self._freshness.found(lambda: self._reader.topic(request.name), deadline)
+        topic = await self._freshness.find(lambda: self._reader.topic(request.name), deadline)
         return self._answer(self._describe(topic), self._machine.applied_index)
 
     async def find(self, name: str, call: Call) -> Topic:
@@ -213,14 +213,16 @@ class TopicService:
 
     async def visible(self, call: Call) -> Sequence[Topic]:
         """Return the topics that the caller may see, sorted by name. Raises NotConfirmed."""
-        await self._freshness.reached(service_pb2.CONSISTENCY_COMMITTED, 0, deadline_of(call, WAIT_S))
+        await self._freshness.wait_until_fresh(
+            service_pb2.CONSISTENCY_COMMITTED, 0, deadline_of(call, WAIT_S)
+        )
         return [topic for topic in self._machine.topics.by_name() if call.caller.sees(topic.name)]
 
-    async def _found(self, name: str, call: Call, look: Callable[[], _T]) -> _T:
+    async def _found(self, name: str, call: Call, lookup: Callable[[], _T]) -> _T:
         call.caller.require(name)
         deadline = deadline_of(call, WAIT_S)
-        await self._freshness.reached(service_pb2.CONSISTENCY_COMMITTED, 0, deadline)
-        return await self._freshness.found(look, deadline)
+        await self._freshness.wait_until_fresh(service_pb2.CONSISTENCY_COMMITTED, 0, deadline)
+        return await self._freshness.find(lookup, deadline)
 
     @handles(Method.LIST_TOPICS)
     async def list(self, raw: bytes, call: Call) -> bytes:
@@ -243,9 +245,9 @@ class TopicService:
         request = parse(service_pb2.MeasureTopicRequest, raw)
         call.caller.require(request.name)
         asked = raft_index_after(self._machine, request.after)
-        await self._freshness.current(request, deadline_of(call, WAIT_S))
+        await self._freshness.ensure_current(request, deadline_of(call, WAIT_S))
         await self._freshness.applied(asked, deadline_of(call, WAIT_S))
-        topic = await self._freshness.found(
+        topic = await self._freshness.find(
             lambda: self._reader.topic(request.name), deadline_of(call, WAIT_S)
         )
         partitions = [
@@ -258,9 +260,9 @@ class TopicService:
         self, request: service_pb2.DescribeTopicRequest | service_pb2.ListTopicsRequest, deadline: Deadline
     ) -> None:
         asked = max(raft_index_after(self._machine, request.after), request.min_raft_index)
-        await self._freshness.current(request, deadline)
+        await self._freshness.ensure_current(request, deadline)
         await self._freshness.applied(asked, deadline)
-        await self._freshness.reached(request.consistency, asked, deadline)
+        await self._freshness.wait_until_fresh(request.consistency, asked, deadline)
 
     def _describe(self, topic: Topic) -> service_pb2.TopicDescription:
         described = describe(topic, self._machine.archives.topics.get(topic.topic_id))

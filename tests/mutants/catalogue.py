@@ -53,8 +53,8 @@ REVIEWED: Final[Sequence[Mutant]] = (
         name="a-session-token-ignored-by-list-offsets",
         path="node/service/fetch.py",
         function="FetchService.list_offsets",
-        before="await self._freshness.reached(request.consistency, self._asked(request), deadline)",
-        after="await self._freshness.reached(request.consistency, 0, deadline)",
+        before="await self._freshness.wait_until_fresh(request.consistency, self._asked(request), deadline)",
+        after="await self._freshness.wait_until_fresh(request.consistency, 0, deadline)",
         tests=("tests/node", "-m", "not cluster"),
         runs=Runs("partitions"),
     ),
@@ -331,7 +331,7 @@ OURS: Final[Sequence[Mutant]] = (
     Mutant(
         name="an-unknown-topic-without-a-majority",
         path="node/peers/router.py",
-        function="Router._do",
+        function="Router._execute",
         before="if depends_on_state(refusal):",
         after="if False:",
         tests=("tests/simulation/test_final_answers.py",),
@@ -341,7 +341,7 @@ OURS: Final[Sequence[Mutant]] = (
     Mutant(
         name="an-unknown-topic-of-a-node-that-lags",
         path="node/raft_group/freshness.py",
-        function="Freshness.found",
+        function="Freshness.find",
         before="await self._confirmed(0, deadline)",
         after="pass",
         tests=("tests/simulation/test_final_answers.py",),

@@ -590,7 +590,7 @@ async def test_a_role_that_is_taken_away_ends_the_streams_it_opened(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Row 59: revoked."""
-    monkeypatch.setattr(grants_module, "_LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(grants_module, "_RECHECK_S", 0.0)
     leader, _ = guarded
     shop = Shop(leader, authority)
     consumer = shop.log.Consume(service_pb2.ConsumeRequest(topic="own-a"), timeout=TIMEOUT_S)
@@ -621,7 +621,7 @@ async def test_of_two_who_follow_a_topic_only_the_one_who_still_may_gets_what_co
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Row 59: a reader gets a response made for another one only after a check of its own grant."""
-    monkeypatch.setattr(grants_module, "_LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(grants_module, "_RECHECK_S", 0.0)
     leader, _ = guarded
     table = TOPICS + '[[grant]]\nclients = ["warehouse"]\nroles = ["consume"]\n'
     write_table(tmp_path, table)

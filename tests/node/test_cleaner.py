@@ -37,7 +37,7 @@ async def kept(node: LocalNode, now_ms: int = 0, **limits: int) -> int:
     topic = node.engine.machine.topics.named("orders")  # type: ignore[attr-defined]
     topic.settings = TopicSettings(**limits)
     surveyor = survey.Survey(node.node._parts.raft_group)
-    facts = await surveyor.look(RetentionLimits())
+    facts = await surveyor.collect(RetentionLimits())
     facts.now_ms = now_ms
     await LimitSurvey(node.raft_group).add_to(facts)
     start = planner.plan(facts).trims.get(topic.topic_id, [0])[0]
@@ -186,7 +186,7 @@ async def test_a_long_log_is_looked_at_in_parts(
     monkeypatch.setattr(log, "open_offset_index", lambda base: opened.append(base) or open_offset_index(base))
     surveyor = survey.Survey(node.node._parts.raft_group)
     for looks in range(1, 5):
-        facts = await surveyor.look(RetentionLimits(replay_bytes=0))
+        facts = await surveyor.collect(RetentionLimits(replay_bytes=0))
         assert [each.base for each in facts.oldest_segments] == [*log.bases[:2]]
         assert [each.next_base for each in facts.usage] == [*log.bases[1 : 1 + 3 * looks]]
     assert opened == [*log.bases[:-1]]

@@ -11,7 +11,7 @@ import pytest
 from quorumlog.node.config.data_directory import (
     COMPLETE,
     NEW,
-    DirectoryDamaged,
+    DirectoryCorrupt,
     DirectoryRefused,
     Identity,
     identity_of,
@@ -95,7 +95,7 @@ def used(disk: SimulatedDisk) -> SimulatedDisk:
     return disk.copy()
 
 
-LOST = (DirectoryDamaged, Corrupt, DamagedHardState)
+LOST = (DirectoryCorrupt, Corrupt, DamagedHardState)
 
 
 @pytest.mark.parametrize("name", ["node-id", "group-0/manifest", "group-0/term"])
@@ -202,7 +202,7 @@ def test_one_that_says_it_is_new_and_is_not_is_an_old_copy() -> None:
     disk = used(SimulatedDisk())
     content = Identity("n1", "test", ID, NEW).encode()
     disk.open(DATA / "node-id", create=True).pwritev([content], 0)
-    with pytest.raises(DirectoryDamaged, match="old copy"):
+    with pytest.raises(DirectoryCorrupt, match="old copy"):
         start(disk)
 
 

@@ -144,7 +144,7 @@ async def test_a_reader_at_the_tail_gets_each_batch_once_whether_it_is_woken_or_
 
 
 async def test_a_revoked_grant_stops_lone_requests_and_readers_at_the_tail(start_node, tmp_path, monkeypatch):
-    monkeypatch.setattr(grants, "_LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(grants, "_RECHECK_S", 0.0)
     authority, table = TestAuthority(tmp_path), tmp_path / "grants.toml"
     admin = '[[grant]]\nclients = ["admin"]\nroles = ["admin", "produce", "consume"]\n'
     table.write_text(admin + '[[grant]]\nclients = ["shop"]\nroles = ["produce", "consume"]\n')
@@ -185,8 +185,8 @@ async def test_the_key_watch_applies_deferred_entries_before_it_looks():
     group = Mock(is_current=False)
     group.consensus.catch_up = lambda: setattr(group, "is_current", True)
     watch = KeyMonitor(group, Mock(), None)
-    watch._look = AsyncMock()
+    watch._check = AsyncMock()
     watch.start()
     await asyncio.sleep(0)
     watch.stop()
-    watch._look.assert_awaited_once()
+    watch._check.assert_awaited_once()

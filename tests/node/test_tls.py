@@ -66,7 +66,7 @@ def test_replaced_files_count_once_they_fit(
     authority: TestAuthority, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Row 61: certificate and key, then the authority."""
-    monkeypatch.setattr(module, "_LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(module, "_RECHECK_S", 0.0)
     certificates = authority.certificates("n1")
     old, new = authority.node("n1"), authority.node("n1", variant="-new")
     first = certificates.current()

@@ -138,15 +138,15 @@ class LiveTails:
             return [_unread(place, oldest)], oldest[1].next_offset
         message = await self._reader.message(selected)
         loop = asyncio.get_running_loop()
-        records, behind = await loop.run_in_executor(
+        records, next_offset = await loop.run_in_executor(
             self._executor, _decoded, place.number, message, first, count
         )
-        return records, behind if len(records) >= count else selected.next_offset  # past redacted ones
+        return records, next_offset if len(records) >= count else selected.next_offset  # past redacted ones
 
 
 def _decoded(partition: int, message: bytes, first: int, count: int) -> tuple[list[Json], int]:
     records: list[Json] = []
-    behind = first
+    next_offset = first
     for batch in service_pb2.FetchResponse.FromString(message).batches:
         if len(records) >= count:
             break
@@ -156,16 +156,16 @@ def _decoded(partition: int, message: bytes, first: int, count: int) -> tuple[li
         except BatchError as error:
             note = f"{header.count} records cannot be shown: {error}"
             records.append(_note(partition, base, batch.append_time_ms, note))
-            behind = base + header.span
+            next_offset = base + header.span
             continue
         offsets = [base + delta for delta in columns.offset_deltas]
         for position, offset in enumerate(offsets):
             if offset >= first and len(records) < count:
                 records.append(record_preview(partition, offset, columns.record(position)))
-                behind = offset + 1
-        if behind > offsets[-1]:
-            behind = base + header.span
-    return records, behind
+                next_offset = offset + 1
+        if next_offset > offsets[-1]:
+            next_offset = base + header.span
+    return records, next_offset
 
 
 def _unread(place: TopicPartition, located: Located) -> Json:

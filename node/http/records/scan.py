@@ -141,23 +141,23 @@ class Scan:
         self._budget = TimedYieldBudget()
         self._until = 0.0
 
-    async def run(self, walks: Sequence[PartitionCursor]) -> None:
+    async def run(self, cursors: Sequence[PartitionCursor]) -> None:
         """Search and advance the cursors, always by at least one record. Raises what Reader raises."""
         turns: list[tuple[int, int]] = []
 
         async def line_up(number: int) -> None:
             await self._budget.rest()
-            time_ms = await walks[number].next_time_ms(self._budget)
+            time_ms = await cursors[number].next_time_ms(self._budget)
             if time_ms is not None:
-                heapq.heappush(turns, (-time_ms if walks[number].backwards else time_ms, number))
+                heapq.heappush(turns, (-time_ms if cursors[number].backwards else time_ms, number))
 
-        for number in range(len(walks)):
+        for number in range(len(cursors)):
             await line_up(number)
         self._until = time.monotonic() + SCAN_S
         while turns:
             _, number = heapq.heappop(turns)
-            if (batch := await walks[number].take()) is not None:
-                await self._search(walks[number], batch)
+            if (batch := await cursors[number].take()) is not None:
+                await self._search(cursors[number], batch)
             if self._is_over():
                 return
             await line_up(number)
@@ -165,27 +165,27 @@ class Scan:
     def _is_over(self) -> bool:
         return len(self.records) >= self._limit or time.monotonic() >= self._until
 
-    async def _search(self, walk: PartitionCursor, batch: service_pb2.FetchedBatch) -> None:
+    async def _search(self, cursor: PartitionCursor, batch: service_pb2.FetchedBatch) -> None:
         try:
             columns = await self._decode(batch)
         except BatchError:  # a node stores batch bodies without validating them
             self.unreadable += batch.header.count
         else:
             base, deltas, origin = batch.base_offset, columns.offset_deltas, origin_of(batch)
-            first = bisect_left(deltas, walk.place.partition.start_offset - base)
-            at = max(first, bisect_left(deltas, walk.position - base))
-            for index in reversed(range(first, at)) if walk.backwards else range(at, len(deltas)):
+            first = bisect_left(deltas, cursor.place.partition.start_offset - base)
+            at = max(first, bisect_left(deltas, cursor.position - base))
+            for index in reversed(range(first, at)) if cursor.backwards else range(at, len(deltas)):
                 offset, record = base + deltas[index], columns.record(index)
-                walk.position = offset if walk.backwards else offset + 1
+                cursor.position = offset if cursor.backwards else offset + 1
                 self.scanned += 1
                 if self._wanted.matches(record):
-                    shown = self._show(walk.place.number, offset, record)
+                    shown = self._show(cursor.place.number, offset, record)
                     self.records.append({**shown, "append_time_ms": batch.append_time_ms, **origin})
                 if self._is_over():
                     return
                 if self._budget.is_due:
                     await self._budget.rest()
-        walk.position = batch.base_offset if walk.backwards else end_of(batch)
+        cursor.position = batch.base_offset if cursor.backwards else end_of(batch)
 
     async def _decode(self, batch: service_pb2.FetchedBatch) -> BatchColumns:
         header, body = batch.header, batch.body

@@ -62,14 +62,14 @@ class RecordViews:
         wanted = RecordFilter(request.query_params)
         limit = min(query.number(request, "limit") or RECORDS_MAX, RECORDS_MAX)
         positions = await self._positions(request, viewer, places, backwards)
-        walks = [
+        cursors = [
             PartitionCursor(self._raft_group, place, position, backwards=backwards)
             for place, position in zip(places, positions, strict=True)
         ]
         scan = Scan(self._executor, wanted, limit, record_preview)
-        await self._run(viewer, scan, walks)
-        left = sum(walk.left for walk in walks)
-        numbers = places[0].topic.topic_id, *(walk.position for walk in walks)
+        await self._run(viewer, scan, cursors)
+        left = sum(cursor.left for cursor in cursors)
+        numbers = places[0].topic.topic_id, *(cursor.position for cursor in cursors)
         return JSONResponse(
             {
                 "records": scan.records,
@@ -99,7 +99,7 @@ class RecordViews:
         events = self._live_tails.open(places, last, resume, lambda: viewer.require(places[0].topic.name))
         return StreamingResponse(events, media_type="text/event-stream")
 
-    async def _run(self, viewer: Caller, scan: Scan, walks: Sequence[PartitionCursor]) -> None:
+    async def _run(self, viewer: Caller, scan: Scan, cursors: Sequence[PartitionCursor]) -> None:
         """Run a scan. All bytes that it reads count against the viewer's quota, whether they match or not."""
         owner = viewer.identity.name if viewer.identity is not None else HttpCall.owner
         await self._throttle.allow(owner, ASKING, 1)
@@ -110,10 +110,10 @@ class RecordViews:
             )
         self._scans += 1
         try:
-            await scan.run(walks)
+            await scan.run(cursors)
         finally:
             self._scans -= 1
-            self._throttle.owe(owner, READING, sum(walk.read_bytes for walk in walks))
+            self._throttle.owe(owner, READING, sum(cursor.read_bytes for cursor in cursors))
 
     async def _places(self, request: Request, viewer: Caller) -> list[TopicPartition]:
         name, partition = request.path_params["topic"], query.number(request, "partition")

@@ -31,7 +31,7 @@ _ROW_US: Final = 8
 _PARTITION_US: Final = 5
 _PARTITION: Final = struct.Struct(">ihqq")  # partition, error, high watermark, last stable offset
 _INT32, _INT64, _NO_SESSION = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">hi")
-_LOOK_S: Final = 1.0  # how often a long poll checks whether the node is isolated
+_POLL_S: Final = 1.0  # how often a long poll checks whether the node is isolated
 _GRID_S: Final = 0.02
 
 _LATEST, _EARLIEST, _LARGEST_TIMESTAMP, _EARLIEST_LOCAL = -1, -2, -3, -4
@@ -76,7 +76,7 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
     if replica < 0:
         await _read(call, wanted, await _wait(call, wanted, request, wait_s))
     response = await _response(call, request["topics"], wanted, replica, ErrorCode.none)
-    has_waited = wanted and request["min_bytes"] > 0 and 0 < wait_s <= _LOOK_S
+    has_waited = wanted and request["min_bytes"] > 0 and 0 < wait_s <= _POLL_S
     is_empty = all(each.error is None and each.offset == each.bounds[1] for each in wanted)
     if has_waited and is_empty and not call.throttled_ms and rack in ("", call.context.kafka.rack):
         call.idle = _IdleFetch(wanted, wait_s, response)
@@ -93,7 +93,7 @@ class _IdleFetch:
         self._keys = {place.key for place, _ in self._seen}
 
     def is_current(self, call: KafkaCall) -> bool:
-        if call.throttled_ms or _why_elsewhere(call) is not None:
+        if call.throttled_ms or _redirect_error(call) is not None:
             return False
         try:
             for place, bounds in self._seen:
@@ -112,7 +112,7 @@ def _bounds(place: TopicPartition) -> tuple[int, int]:
     return partition.start_offset, partition.next_offset
 
 
-def _why_elsewhere(call: KafkaCall) -> Exception | None:
+def _redirect_error(call: KafkaCall) -> Exception | None:
     """Return the error that redirects the client to another node, or None if this one can serve it."""
     context = call.context
     if not context.services.runner.is_open:
@@ -135,11 +135,11 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
 
 async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
     """Resolve the partitions, and return those whose error may only mean that this node lags."""
-    elsewhere, doubtful, budget = _why_elsewhere(call), [], YieldBudget()
+    redirect, doubtful, budget = _redirect_error(call), [], YieldBudget()
     for each in wanted:
         await budget.spend(_PARTITION_US)
-        each.error = elsewhere
-        if elsewhere is not None:
+        each.error = redirect
+        if redirect is not None:
             continue
         try:
             place = each.place = call.place(_name(call, each.topic), each.number)
@@ -215,16 +215,16 @@ async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s:
         if is_ready or not keys or (left_s := _left_s(call, wait_s)) <= 0:
             return bytes_left
         if all(each.place is None or _bounds(each.place) == each.bounds for each in wanted):  # _select yields
-            await call.context.raft_group.tails.watch(keys, min(left_s, _LOOK_S))
+            await call.context.raft_group.tails.watch(keys, min(left_s, _POLL_S))
 
 
 async def _select(call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_bytes: int) -> bool:
     """Select batches for each partition, and return whether to respond now."""
     size, rows, is_ready, budget = 0, 0, False, YieldBudget()
-    reader, elsewhere = call.context.raft_group.reader, _why_elsewhere(call)
+    reader, redirect = call.context.raft_group.reader, _redirect_error(call)
     for each in wanted:
         await budget.spend(_PARTITION_US)
-        each.selected, each.error = None, each.error or elsewhere
+        each.selected, each.error = None, each.error or redirect
         if each.error is not None or (place := each.place) is None:
             is_ready = True
             continue
@@ -260,7 +260,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
             found = await raft_group.reader.batches(selected)
             most = min(each.max_bytes, bytes_left - size)
             given = found, each.offset, selected.next_offset, selected.next_offset == each.bounds[1], most
-            if batches.is_quick(found):
+            if batches.can_run_inline(found):
                 records = batches.framed(*given)
             else:
                 loop = asyncio.get_running_loop()

@@ -66,8 +66,8 @@ class ProducerService:
         request = parse(service_pb2.ListProducersRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
-        await self._raft_group.freshness.current(request, deadline)
-        await self._raft_group.freshness.reached(request.consistency, asked, deadline)
+        await self._raft_group.freshness.ensure_current(request, deadline)
+        await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
         response = service_pb2.ListProducersResponse()
         for producer in self._machine.producers.named():
             last_ms = producer.last.time_ms if producer.last is not None else 0

@@ -67,7 +67,7 @@ class Coordinator:
         self._groups = groups
         self._topics = topics
         self._leases: dict[int, float] = {}  # member id -> when it ends
-        self._looks: dict[int, float] = {}  # group id -> next evaluation; idle groups are absent
+        self._due_s: dict[int, float] = {}  # group id -> next evaluation; idle groups are absent
         self._epochs: dict[int, tuple[int, float]] = {}  # group id -> epoch, and since when it is known
         self._unsettled: dict[int, float] = {}  # group id -> since when it has needed a rebalance
         self._subscribers = subscribers
@@ -89,7 +89,7 @@ class Coordinator:
             for member in group.members.values():
                 self._leases[member.member_id] = now_s + member.lease_ms / 1000
             if group.members:
-                self._looks[group.group_id] = now_s
+                self._due_s[group.group_id] = now_s
 
     def on_heartbeat(self, member: Member, now_s: float) -> None:
         """Renew a member's lease."""
@@ -105,7 +105,7 @@ class Coordinator:
         if is_stalled == (member.member_id in stalled):
             return False
         self._stalled[group_id] = (stalled ^ {member.member_id}) & group.members.keys()
-        self._looks[group_id] = now_s
+        self._due_s[group_id] = now_s
         return True
 
     def disconnected(self, member: Member, now_s: float) -> None:
@@ -113,55 +113,55 @@ class Coordinator:
         if not member.instance_id and member.member_id in self._leases:
             ends_s = min(self._leases[member.member_id], now_s + GONE_S)
             self._leases[member.member_id] = ends_s
-            for group_id, at_s in self._looks.items():
+            for group_id, at_s in self._due_s.items():
                 group = self._groups.find(group_id)
                 if isinstance(group, Group) and member.member_id in group.members:
-                    self._looks[group_id] = min(at_s, ends_s)
+                    self._due_s[group_id] = min(at_s, ends_s)
 
     def changed(self, group_id: int, now_s: float) -> None:
         """Note that a group's state has changed."""
         if isinstance(self._groups.find(group_id), Refused):
-            self._looks.pop(group_id, None)
+            self._due_s.pop(group_id, None)
             self._unsettled.pop(group_id, None)
             self._epochs.pop(group_id, None)
             self._stalled.pop(group_id, None)
         else:
-            self._looks[group_id] = now_s
+            self._due_s[group_id] = now_s
 
     def topics_changed(self, now_s: float) -> None:
         """Note that topics were created or deleted: an assignment that did not fit may fit now."""
-        self._looks.update(dict.fromkeys(self._unsettled, now_s))
+        self._due_s.update(dict.fromkeys(self._unsettled, now_s))
 
     @property
     def next_s(self) -> float:
         """The time at which the next group is due for evaluation."""
-        return min(self._looks.values(), default=float("inf"))
+        return min(self._due_s.values(), default=float("inf"))
 
     def due(self, now_s: float) -> list[int]:
         """Return the groups to evaluate now."""
-        return [group_id for group_id, at_s in self._looks.items() if at_s <= now_s]
+        return [group_id for group_id, at_s in self._due_s.items() if at_s <= now_s]
 
     def decide(self, group_id: int, now_s: float) -> entry_pb2.Operation | None:
         """Return the next operation to propose for a group, if there is one."""
         group = self._groups.find(group_id)
         if isinstance(group, Refused) or group.is_classic:  # Kafka consumers assign partitions themselves
-            self._looks.pop(group_id, None)
+            self._due_s.pop(group_id, None)
             return None
-        self._looks[group_id] = now_s + _RETRY_S  # also if this fails
+        self._due_s[group_id] = now_s + _RETRY_S  # also if this fails
         operation = self._leaving(group, now_s) or self._taking(group, now_s) or self._taking_over(group)
         operation = operation or self._assignment(group, now_s)
         if operation is None and group.members:
-            self._looks[group_id] = self._next_look(group)
+            self._due_s[group_id] = self._next_due_s(group)
         elif operation is None:
-            del self._looks[group_id]
+            del self._due_s[group_id]
         return operation
 
     def refused(self, group_id: int, now_s: float) -> None:
         """Note that an operation exceeded the state's capacity. It cannot succeed until something changes."""
-        if group_id in self._looks:
-            self._looks[group_id] = now_s + _FULL_S
+        if group_id in self._due_s:
+            self._due_s[group_id] = now_s + _FULL_S
 
-    def _next_look(self, group: Group) -> float:
+    def _next_due_s(self, group: Group) -> float:
         times = [self._leases[member_id] for member_id in group.members]
         times += [at_s for (group_id, _, _), at_s in self._asked.items() if group_id == group.group_id]
         if group.group_id in self._unsettled:
@@ -247,7 +247,7 @@ class Coordinator:
         """Return the partitions that need a new owner, or a first one."""
         read = self._subscribers.of(group)
         if stalled := self._stalled.get(group.group_id):
-            read = {topic_id: _able(group, topic_id, read[topic_id], stalled) for topic_id in read}
+            read = {topic_id: _eligible(group, topic_id, read[topic_id], stalled) for topic_id in read}
         if group.kind == entry_pb2.GROUP_QUEUE:  # members share each partition, so it only needs a start
             return dict.fromkeys(self._unread(group, read), 0)
         current = dict(_effective(group))
@@ -292,7 +292,7 @@ def _take(
     return entry_pb2.Operation(take_partitions=taking)
 
 
-def _able(group: Group, topic_id: int, members: list[int], stalled: Collection[int]) -> list[int]:
+def _eligible(group: Group, topic_id: int, members: list[int], stalled: Collection[int]) -> list[int]:
     """Return a topic's subscribers that are polling or, if none is, those that own partitions."""
     owners = group.topics[topic_id].owners if topic_id in group.topics else ()
     able = [member for member in members if member not in stalled]

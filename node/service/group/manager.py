@@ -30,7 +30,7 @@ logger = logging.getLogger("quorumlog.node.service.group.keeper")  # stable in l
 
 _CONFIRM_S: Final = 5.0
 _STEP_PAUSE_S: Final = 0.05  # between the steps of a large assignment: no write waits for two of them
-_LOOK_S_MAX: Final = 0.5  # the lease clock advances by at most a second per reading
+_POLL_S_MAX: Final = 0.5  # the lease clock advances by at most a second per reading
 _EXPIRY_S: Final = 60.0
 
 Assignments = dict[int, list[tuple[int, int]]]  # member id -> its (topic id, partition) pairs
@@ -172,9 +172,9 @@ class GroupManager:
             seen, now_s = self._awake.count, clock()
             due = self._coordinator.due(now_s)
             for group_id in due:
-                await self._look_at(group_id, now_s)
+                await self._evaluate(group_id, now_s)
             if not due:
-                wait_s = min(_LOOK_S_MAX, max(0.01, self._coordinator.next_s - now_s))
+                wait_s = min(_POLL_S_MAX, max(0.01, self._coordinator.next_s - now_s))
                 await self._awake.wait(seen, wait_s if self._coordinator.next_s < float("inf") else None)
 
     async def _expire(self) -> None:
@@ -212,7 +212,7 @@ class GroupManager:
                         self._raft_group, entry_pb2.Operation(delete_topic=deletion), PROPOSAL_S
                     )
 
-    async def _look_at(self, group_id: int, now_s: float) -> None:
+    async def _evaluate(self, group_id: int, now_s: float) -> None:
         """Replicate the next decision about a group. An error does not affect other groups."""
         try:
             operation = self._coordinator.decide(group_id, now_s)

@@ -41,13 +41,13 @@ class MemberPartitions:
         self._group_id = group_id
         self._member_id = member_id
         self._owner = owner
-        self._told: dict[tuple[int, int], int] = {}  # topic id and partition -> the last grant sent
+        self._sent: dict[tuple[int, int], int] = {}  # topic id and partition -> the last grant sent
         self._names: dict[int, str] = {}  # of the topics it was told of
         self._asked: dict[tuple[int, int], int] = {}  # revocation requested: the grant
         self._releasing: set[tuple[int, int]] = set()  # being released now
         self._compared: object = None  # the result of held_by() that was last sent to the member
         for each in held:
-            self._told[each.topic_id, each.partition] = each.granted_at
+            self._sent[each.topic_id, each.partition] = each.granted_at
             self._names[each.topic_id] = each.topic
 
     async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:
@@ -90,7 +90,7 @@ class MemberPartitions:
         else:
             answer.token = token_at(self._machine, committed.index)
             for place in places:
-                self._told.pop(place, None)
+                self._sent.pop(place, None)
         finally:
             self._releasing -= places
             if places:
@@ -108,15 +108,15 @@ class MemberPartitions:
                 continue
             ownership, partition = group.topics[place[0]], place[1]
             granted_at = ownership.granted_at[partition]
-            if self._told.get(place) != granted_at:
-                self._told[place] = granted_at
+            if self._sent.get(place) != granted_at:
+                self._sent[place] = granted_at
                 self._describe(given, group, *place)
             if ownership.pending[partition] and self._asked.get(place) != granted_at:
                 self._asked[place] = granted_at
                 self._describe(asked, group, *place)
         kept = self._releasing.union(held)
-        for topic_id, partition in [place for place in self._told if place not in kept]:
-            del self._told[topic_id, partition]
+        for topic_id, partition in [place for place in self._sent if place not in kept]:
+            del self._sent[topic_id, partition]
             lost.partitions.add(topic=self._names.get(topic_id, ""), topic_id=topic_id, partition=partition)
         return self._messages(given, asked, lost)
 

@@ -123,7 +123,7 @@ class GroupService:
         request = parse(pb.DescribeGroupRequest, raw)
         call.caller.require_group(request.group)
         await self._fresh(request, call)
-        group = await self._raft_group.freshness.found(
+        group = await self._raft_group.freshness.find(
             lambda: self._named(request.group), deadline_of(call, WAIT_S)
         )
         response = pb.DescribeGroupResponse(
@@ -131,7 +131,7 @@ class GroupService:
             group_id=group.group_id,
             settings=group.settings,
             generation=group.generation,
-            events=self._happenings(group),
+            events=self._events(group),
             token=token_at(self._machine, self._machine.applied_index),
             kind=group.kind,
             dead_letters=self._name_of(group.settings.dead_letters),
@@ -245,7 +245,7 @@ class GroupService:
         topic = self._machine.topics.with_id(topic_id)
         return topic.name if topic is not None else ""
 
-    def _happenings(self, group: Group) -> Iterator[service_pb2.GroupHappening]:
+    def _events(self, group: Group) -> Iterator[service_pb2.GroupHappening]:
         labels = {member.member_id: member.label for member in group.members.values()}
         labels |= {event.member_id: event.reason for event in group.events if event.kind == "joined"}
         for event in group.events:
@@ -282,9 +282,9 @@ class GroupService:
     ) -> None:
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
-        await self._raft_group.freshness.current(request, deadline)
+        await self._raft_group.freshness.ensure_current(request, deadline)
         await self._raft_group.freshness.applied(asked, deadline)
-        await self._raft_group.freshness.reached(request.consistency, asked, deadline)
+        await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
 
     async def _change(
         self,

@@ -122,7 +122,7 @@ class Rebalancer:
                 *(each.lease_ms, each.rebalance_ms, {last.protocol: each.metadata}, each.assignment),
                 frozenset(each.topics),
             )
-            made._heard(member, now_s)
+            made._renew_session(member, now_s)
         if made.members:
             made.state = State.STABLE
             if len(made.members) < last.size:
@@ -172,7 +172,7 @@ class Rebalancer:
         elif is_new and self.state is State.STABLE and self._keeps_subscription(before, member):
             self._change()
         elif not is_new and self._may_skip_rebalance(before, member):
-            self._answer_join(member, now_s)
+            self._respond_to_join(member, now_s)
         else:
             self._prepare(now_s)
         self._complete_if_joined(now_s)
@@ -183,7 +183,7 @@ class Rebalancer:
         """Handle a SyncGroup of a member that `current` has returned."""
         if self.state is State.PREPARING:
             raise GroupError("rebalance_in_progress")
-        self._heard(member, now_s)
+        self._renew_session(member, now_s)
         if self.state is State.STABLE:
             on_sync(member.assignment)
             return
@@ -197,7 +197,7 @@ class Rebalancer:
 
     def heartbeat(self, member: ClassicMember, now_s: float) -> None:
         """Handle a Heartbeat of a member that `current` has returned."""
-        self._heard(member, now_s)
+        self._renew_session(member, now_s)
         if self.state is State.PREPARING:
             raise GroupError("rebalance_in_progress")
 
@@ -205,7 +205,7 @@ class Rebalancer:
         """Handle an OffsetCommit of a member that `current` has returned."""
         if self.state is State.COMPLETING:
             raise GroupError("rebalance_in_progress")
-        self._heard(member, now_s)
+        self._renew_session(member, now_s)
 
     def leave(self, kafka_id: str, instance_id: str, now_s: float) -> None:
         """Remove a member. An operator may name a static one by its instance id alone."""
@@ -236,10 +236,10 @@ class Rebalancer:
         self.unsaved, self.state = 0, State.STABLE
         for member in self.members.values():
             if member.on_join is not None:
-                self._answer_join(member, now_s, keeps_assignment=True)
+                self._respond_to_join(member, now_s, keeps_assignment=True)
             elif (on_sync := member.on_sync) is not None:
                 member.on_sync = None
-                self._heard(member, now_s)
+                self._renew_session(member, now_s)
                 on_sync(member.assignment)
 
     def not_saved(self, change: int, code: str, now_s: float) -> None:
@@ -252,7 +252,7 @@ class Rebalancer:
         """End all waiting requests with an error."""
         for member in self.members.values():
             if member.on_join or member.on_sync:
-                self._heard(member, now_s)
+                self._renew_session(member, now_s)
                 member.fail(code)
 
     def tick(self, now_s: float) -> None:
@@ -296,7 +296,7 @@ class Rebalancer:
             return
         for member in self.members.values():
             if member.on_sync is not None:
-                self._heard(member, now_s)
+                self._renew_session(member, now_s)
                 member.fail("rebalance_in_progress")
         self.state, self.unsaved = State.PREPARING, 0
         self._set_deadline(now_s)
@@ -315,17 +315,19 @@ class Rebalancer:
             self.leader = joined[0].kafka_id
         self._set_deadline(now_s)
         for member in joined:
-            self._answer_join(member, now_s)
+            self._respond_to_join(member, now_s)
 
     def _change(self) -> None:
         self.unsaved = self._changes = self._changes + 1
 
-    def _answer_join(self, member: ClassicMember, now_s: float, *, keeps_assignment: bool = False) -> None:
+    def _respond_to_join(
+        self, member: ClassicMember, now_s: float, *, keeps_assignment: bool = False
+    ) -> None:
         on_join, member.on_join = member.on_join, None
         assert on_join is not None, "it has a join that waits"
         listed = self.members.values() if member.kafka_id == self.leader else ()
         members = [(each.kafka_id, each.instance_id, each.protocols[self.protocol]) for each in listed]
-        self._heard(member, now_s)
+        self._renew_session(member, now_s)
         on_join(JoinResult(self.generation, self.protocol, self.leader, members, keeps_assignment))
 
     # Rules.
@@ -365,7 +367,7 @@ class Rebalancer:
             return None
         return next((each for each in self.members.values() if each.instance_id == instance_id), None)
 
-    def _heard(self, member: ClassicMember, now_s: float) -> None:
+    def _renew_session(self, member: ClassicMember, now_s: float) -> None:
         member.expires_s = self._by(now_s + member.session_ms / 1000)
 
     def _set_deadline(self, now_s: float) -> None:

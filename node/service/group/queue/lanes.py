@@ -41,13 +41,13 @@ class Lanes:
         self,
         raft_group: RaftGroup,
         ack_batcher: AckBatcher,
-        do: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
+        spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
-        """`do` starts background work that may fail."""
+        """`spawn` starts background work that may fail."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._ack_batcher = ack_batcher
-        self._do = do
+        self._spawn = spawn
         self._moving: dict[AckTarget, asyncio.Task[None]] = {}
 
     def forward_due(self, dispatcher: Dispatcher) -> None:
@@ -57,11 +57,11 @@ class Lanes:
             return
         for lane in range(1, PARTITIONS):
             try:
-                self._look_at(dispatcher, topic, lane)
+                self._check_lane(dispatcher, topic, lane)
             except (Corrupt, NotHere) as error:
                 logger.warning("%s/%d: cannot read delayed jobs: %s", topic.name, lane, error)
 
-    def _look_at(self, dispatcher: Dispatcher, topic: Topic, lane: int) -> None:
+    def _check_lane(self, dispatcher: Dispatcher, topic: Topic, lane: int) -> None:
         partition = dispatcher.partitions.get((topic.topic_id, lane))
         if partition is None:  # the queue has no position there yet
             return
@@ -74,7 +74,7 @@ class Lanes:
             lambda: offset_indexes.rows(topic.topic_id, lane, offset, 0, 1)
         )
         if not head or self._left_ms(where, head[0][1]) is not None:
-            task = self._moving[where] = self._do(self._move(where, topic, offset))
+            task = self._moving[where] = self._spawn(self._move(where, topic, offset))
             task.add_done_callback(lambda _: self._moving.pop(where))
 
     def _left_ms(self, where: AckTarget, row: BatchRow) -> int | None:

@@ -43,7 +43,7 @@ _CONFIRM_S: Final = 5.0
 _EXPIRE_S: Final = 2.0
 _RANGES_MAX: Final = 250  # dispatched in one turn of the event loop: about 10 ms
 _LOOK_US: Final = 30  # for one queue
-_LOOK_S: Final = 0.5  # the lease clock advances by at most a second per reading
+_POLL_S: Final = 0.5  # the lease clock advances by at most a second per reading
 
 
 class QueueMember(Protocol):
@@ -168,7 +168,7 @@ class QueueManager:
             self.failures.pop(group_id, None)
         elif dispatcher is not None:
             self._expires_s = self._overdue_s = 0.0  # settings changed, or a member left
-            self._tell_lost(dispatcher.changed(now_s))
+            self._notify_lost(dispatcher.changed(now_s))
         elif group.kind == entry_pb2.GROUP_QUEUE:
             dispatcher = Dispatcher(group, self._machine.topics, self._subscribers, now_s)
             self._dispatchers[group_id] = dispatcher
@@ -187,7 +187,7 @@ class QueueManager:
         """Dispatch jobs until cancelled at the end of the leadership."""
         self._clock = clock
         self._expires_s = self._overdue_s = self._resumes_s = 0.0  # by the new clock
-        lanes = Lanes(self._raft_group, self.ack_batcher, self._do)
+        lanes = Lanes(self._raft_group, self.ack_batcher, self._spawn)
         self._machine.groups.settles = []
         try:
             budget = YieldBudget()
@@ -196,9 +196,9 @@ class QueueManager:
                 await budget.spend(_LOOK_US + 5 * group.partition_count)
             while True:
                 seen = self._awake.count
-                await self._look(clock, lanes)
+                await self._serve_due(clock, lanes)
                 next_s = min(self._overdue_s, min(self._due.values(), default=float("inf")))
-                wait_s = min(_LOOK_S, max(0.001, next_s - clock())) if self._dispatchers else None
+                wait_s = min(_POLL_S, max(0.001, next_s - clock())) if self._dispatchers else None
                 await self._awake.wait(seen, wait_s)
         finally:
             self._clock, self._machine.groups.settles = None, None
@@ -210,12 +210,12 @@ class QueueManager:
             for task in self._tasks:
                 task.cancel()
 
-    async def _look(self, clock: LeaseClock, lanes: Lanes) -> None:
+    async def _serve_due(self, clock: LeaseClock, lanes: Lanes) -> None:
         """Serve the queues that are due, and periodically all that are not idle."""
         now_s, budget = clock(), YieldBudget()
         expires, settles = now_s >= self._expires_s, now_s >= self._overdue_s
         self._expires_s = now_s + _EXPIRE_S if expires else self._expires_s
-        self._overdue_s = now_s + _LOOK_S if settles else self._overdue_s
+        self._overdue_s = now_s + _POLL_S if settles else self._overdue_s
         if expires or settles:
             self._due |= {group_id: 0.0 for group_id, each in self._dispatchers.items() if not each.is_idle}
         for group_id in [group_id for group_id, at_s in self._due.items() if at_s <= now_s]:
@@ -244,7 +244,7 @@ class QueueManager:
         for job in list(dispatcher.overdue(now_s)):
             where = AckTarget(dispatcher.group.group_id, job.place, job.granted_at)
             held = "its consumer is gone, or had it for too long"
-            self._do(self.fail(where, job.records, held))
+            self._spawn(self.fail(where, job.records, held))
 
     def _dispatch(self, dispatcher: Dispatcher, now_s: float) -> bool:
         """Give jobs to members; return False if more are left for the next turn of the event loop."""
@@ -257,14 +257,14 @@ class QueueManager:
             pause.paused_for_ms, pause.pause_reason = 0, ""
         if pause is not None:
             change = entry_pb2.ConfigureGroup(group_id=dispatcher.group.group_id, settings=pause)
-            self._do(self._configure(change))
+            self._spawn(self._configure(change))
         ranges = list(islice(dispatcher.dispatch(now_s), _RANGES_MAX))
         for job in ranges:
             topic, first = self._machine.topics.with_id(job.place[0]), job.records.first
             assert topic is not None, f"topic {job.place[0]} has jobs"
             place, member = TopicPartition(topic, job.place[1]), self._members.get(job.member_id)
             if member is not None and self._gaps.are_possible(place, first, first + job.records.count):
-                task = self._do(self._give_without_gaps(dispatcher, member, job, place))
+                task = self._spawn(self._give_without_gaps(dispatcher, member, job, place))
                 self._checking[task] = job.member_id
                 task.add_done_callback(self._checking.pop)
             else:
@@ -307,7 +307,7 @@ class QueueManager:
         await propose_one(self._raft_group, entry_pb2.Operation(configure_group=change), PROPOSAL_S)
         logger.warning("queue %d: %s", change.group_id, change.settings.pause_reason or "resumed")
 
-    def _tell_lost(self, jobs: Iterable[Job]) -> None:
+    def _notify_lost(self, jobs: Iterable[Job]) -> None:
         lost: dict[int, list[Job]] = {}
         for job in jobs:
             lost.setdefault(job.member_id, []).append(job)
@@ -371,18 +371,18 @@ class QueueManager:
                 continue
             if dispatcher.partitions.get(place) is partition and (runs := partition.withdraw(end)):
                 where = AckTarget(group.group_id, place, partition.granted_at)
-                self._do(self.ack_batcher.give_up(where, runs, entry_pb2.EXPIRED, "too old"))
+                self._spawn(self.ack_batcher.give_up(where, runs, entry_pb2.EXPIRED, "too old"))
 
     # Tasks.
 
-    def _do(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run work in a background task."""
-        task = asyncio.get_running_loop().create_task(self._quietly(work))
+        task = asyncio.get_running_loop().create_task(self._ignoring_errors(work))
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
         return task
 
-    async def _quietly(self, work: Coroutine[Any, Any, None]) -> None:
+    async def _ignoring_errors(self, work: Coroutine[Any, Any, None]) -> None:
         """Run work and ignore its failure, because the next check retries it."""
         try:
             await work

@@ -79,12 +79,12 @@ class MemberJobs:
             token=token_at(self._machine, self._machine.applied_index),
             time_ms=self._consensus.cluster_time_ms,
         )
-        self._tell(pb.GroupMessage(jobs=given))
+        self._send(pb.GroupMessage(jobs=given))
 
     def lose(self, jobs: Iterable[Job]) -> None:
         ranges = self._ranges(jobs)
         if ranges:
-            self._tell(pb.GroupMessage(lost_jobs=pb.JobRanges(ranges=ranges)))
+            self._send(pb.GroupMessage(lost_jobs=pb.JobRanges(ranges=ranges)))
 
     # For the session.
 
@@ -158,7 +158,7 @@ class MemberJobs:
                 isinstance(result, RaftError) or not answer.HasField("failure")
             ):  # a transient error takes precedence: the member then resends everything
                 answer.failure.CopyFrom(failure_for(refused_for(result)))
-        self._tell(pb.GroupMessage(settled=answer))
+        self._send(pb.GroupMessage(settled=answer))
 
     async def _settle_in(self, jobs: service_pb2.SettledJobs) -> None:
         """Settle the member's outcomes for one partition. Raises Refusal, raft.errors."""
@@ -229,7 +229,7 @@ class MemberJobs:
             for job in jobs
         ]
 
-    def _tell(self, message: service_pb2.GroupMessage) -> None:
+    def _send(self, message: service_pb2.GroupMessage) -> None:
         self._updates.append(message)
         self._wake()
 
