@@ -1,9 +1,9 @@
-"""Encode: a ProduceRequest or a FetchResponse as bytes, by one join.
+"""Encodes a ProduceRequest with one join.
 
-As a protobuf message each body would be copied twice more. Both messages hold their batches in field 1, and a
-batch ends with its body, in field 4:
+A protobuf message would copy each body twice more. The request holds its batches in field 1, and a batch ends
+with its body, in field 4:
 
-    { 0x0a size ( the batch's other fields, 0x22 size body ) }*  the message's other fields
+    { 0x0a size ( the batch's other fields, 0x22 size body ) }*  the request's other fields
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Final, TypeAlias
 
 from quorumlog.proto.batch_pb2 import BatchHeader
-from quorumlog.proto.service_pb2 import BatchTrace, FetchedBatch, FetchResponse, ProduceRequest, TopicBatch
+from quorumlog.proto.service_pb2 import BatchTrace, ProduceRequest, TopicBatch
 
 _BATCHES_TAG = b"\x0a"  # field 1, length-delimited
 _TIMEOUT_TAG = b"\x10"  # field 2 of a ProduceRequest, varint
@@ -52,17 +52,6 @@ def produce_request(
     return b"".join(
         (first, *batches, _TIMEOUT_TAG, varint(timeout_ms), _CORRELATION_TAG, varint(correlation))
     )
-
-
-def fetched_batch(base_offset: int, append_time_ms: int, header: BatchHeader, body: bytes) -> Pieces:
-    """Return a batch of a FetchResponse in pieces."""
-    others = FetchedBatch(base_offset=base_offset, append_time_ms=append_time_ms, header=header)
-    return _batch(others.SerializeToString(), body)
-
-
-def fetch_response(batches: Iterable[bytes], others: FetchResponse) -> bytes:
-    """Return the response for the pieces of its batches; `others` has the other fields."""
-    return b"".join((*batches, others.SerializeToString()))
 
 
 def _batch(head: bytes, body: bytes) -> Pieces:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final
 
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.config import DAY_S, REPLAY_BYTES
@@ -40,6 +39,3 @@ class RetentionLimits:
             seconds.get(entry_pb2.LOG_RECLAIM_WITHIN_MS, self.reclaim_within_s),
             seconds.get(entry_pb2.LOG_CLEAN_UNDO_MS, self.clean_undo_s),
         )
-
-
-KEEP_EVERYTHING: Final = RetentionLimits()

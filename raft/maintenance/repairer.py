@@ -65,11 +65,6 @@ class Repairer:
         self._is_stopped = False
 
     @property
-    def repairing(self) -> SealedFile | None:
-        """The file that is being repaired."""
-        return self._file
-
-    @property
     def has_failed(self) -> bool:
         """Whether the last attempt failed for every quarantined file."""
         return all(file in self._not_before for file in self._log.quarantined)

@@ -121,15 +121,15 @@ def test_a_named_leader_that_was_silent_is_not_asked_again_while_the_hint_may_be
 def test_who_failed_comes_last_until_its_pause_is_over() -> None:
     table = endpoints("a:1", "b:1")
     table.failed("a:1", now_s=0)
-    assert table.for_read(0.001) == "b:1"
+    assert table.for_reads(0.001)[0] == "b:1"
     table.failed("b:1", now_s=0.002)
-    assert table.for_read(0.003) == "a:1", "its pause ends first"
-    assert table.for_read(1) == "a:1"
+    assert table.for_reads(0.003)[0] == "a:1", "its pause ends first"
+    assert table.for_reads(1)[0] == "a:1"
 
 
 def test_readers_spread_over_the_nodes() -> None:
     table = endpoints("a:1", "b:1", "c:1")
-    assert [table.for_read(0, start) for start in range(4)] == ["a:1", "b:1", "c:1", "a:1"]
+    assert [table.for_reads(0, start)[0] for start in range(4)] == ["a:1", "b:1", "c:1", "a:1"]
 
 
 def test_what_answers_can_add_is_bounded() -> None:

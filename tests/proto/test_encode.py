@@ -6,8 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorumlog.proto.batch import encode_values
-from quorumlog.proto.encode import fetch_response, fetched_batch, produce_request, topic_batch
-from quorumlog.proto.service_pb2 import FetchedBatch, FetchResponse, ProduceRequest, TopicBatch
+from quorumlog.proto.encode import produce_request, topic_batch
+from quorumlog.proto.service_pb2 import ProduceRequest, TopicBatch
 
 VALUES = st.lists(st.lists(st.binary(max_size=300), min_size=1, max_size=3), max_size=4)
 
@@ -28,22 +28,3 @@ def test_a_produce_request(values: list[list[bytes]], correlation: int) -> None:
         correlation=correlation,
         timeout_ms=9,
     )
-
-
-@given(VALUES)
-def test_a_fetch_response(values: list[list[bytes]]) -> None:
-    batches = [encode_values(each, 5) for each in values]
-    pieces = [
-        piece
-        for offset, (header, body) in enumerate(batches)
-        for piece in fetched_batch(offset, 7, header, body)
-    ]
-    others = FetchResponse(high_watermark=9, start_offset=1, token=b"t")
-    expected = FetchResponse(
-        batches=[
-            FetchedBatch(base_offset=offset, append_time_ms=7, header=header, body=body)
-            for offset, (header, body) in enumerate(batches)
-        ]
-    )
-    expected.MergeFrom(others)
-    assert FetchResponse.FromString(fetch_response(pieces, others)) == expected

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from quorumlog.node.config.retention_limits import KEEP_EVERYTHING, RetentionLimits
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, PeerMessage, SegmentFile
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.proposal import Committed
@@ -27,6 +27,8 @@ from tests.simulation.network import Conditions, message_in
 from tests.simulation.script import Cluster, Node
 from tests.support.simulated_disk import Step
 from tests.support.transcript import check_transcript, short
+
+KEEP_EVERYTHING = RetentionLimits()
 
 DIRECTORY = Path(__file__).parent / "transcripts"
 SMALL = LogOptions(segment_bytes=32 << 10, segment_entries=5, reserve_bytes=32 << 10)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorumlog.node.config.retention_limits import KEEP_EVERYTHING
+from tests.raft.story import KEEP_EVERYTHING
 from tests.raft.test_retention import started, up, write
 
 YEAR_S = 365 * 86_400.0

@@ -437,9 +437,9 @@ class TestCrashes:
         file = SealedFile(up(node).log.bases[0], "log")
         spoil(node, file)
         notice(node)
-        cluster.run_until(lambda: up(node).maintenance.repairer.repairing == file, step_s=0.0005)
+        cluster.run_until(lambda: up(node).maintenance.repairer._file == file, step_s=0.0005)
         up(node).log.drop_before(up(node).log.bases[1])
-        cluster.run_until(lambda: up(node).maintenance.repairer.repairing is None)
+        cluster.run_until(lambda: up(node).maintenance.repairer._file is None)
         assert is_whole(node)
         cluster.run(0.5)
         assert not [each for each in node.disk.names if "copy" in each.name]

@@ -9,12 +9,13 @@ from functools import partial
 
 import pytest
 
-from quorumlog.node.config.retention_limits import KEEP_EVERYTHING, RetentionLimits
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.maintenance.retention import PATIENCE_S, RetentionClock
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.errors import Corrupt
+from tests.raft.story import KEEP_EVERYTHING
 from tests.simulation.script import Cluster, Faults, Node
 
 HOUR_S = 3600.0

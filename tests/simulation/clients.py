@@ -81,7 +81,7 @@ class Client:
             target = (
                 self.endpoints.for_write(self.now, "leader")
                 if write
-                else Target(self.endpoints.for_read(self.now), no_forward=False)
+                else Target(self.endpoints.for_reads(self.now)[0], no_forward=False)
             )
             try:
                 answer, leader = await self.cluster.calls.unary(

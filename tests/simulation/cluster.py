@@ -11,7 +11,7 @@ import traceback
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from quorumlog.node.config.retention_limits import KEEP_EVERYTHING
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.storage.keyring import NO_KEYS
 from quorumlog.storage.log import Log, LogOptions
 from tests.simulation.api import Calls
@@ -57,7 +57,7 @@ class Cluster:
         self.conditions = conditions or Conditions()
         self.log_options = options or SMALL_LOG
         self.keyring = NO_KEYS
-        self.retention = KEEP_EVERYTHING
+        self.retention = RetentionLimits()
         self.on_ended: Callable[[Node], None] = lambda node: None
         self.on_linearizable_read: list[Callable[[str, float], None]] = []  # the reader, and when it began
         self.log_class = Log

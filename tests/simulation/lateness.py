@@ -160,7 +160,7 @@ def _repair(replica: Replica, now: float) -> Iterator[str]:
     if request is not None and repairer._runner._deadline < now:
         yield "repairer"
     due = [file for file in repairer._wanted if repairer._not_before.get(file, now) <= now]
-    if due and repairer.repairing is None and not repairer._is_stopped:
+    if due and repairer._file is None and not repairer._is_stopped:
         yield f"repairer of {min(due, key=place_in_queue).name}"  # the others wait for this one
     backfiller = replica.maintenance.backfiller
     if backfiller.deadline() < now:

@@ -199,12 +199,8 @@ class Endpoints:
         hint_is_fresh = now_s - leader.failed_s < STALE_HINT_S
         return Target(self._in_order(now_s, self._turn, avoid=leader).address, no_forward=hint_is_fresh)
 
-    def for_read(self, now_s: float, start: int = 0) -> str:
-        """Return the node for a read; `start` spreads readers over the nodes."""
-        return self.for_reads(now_s, start)[0]
-
     def for_reads(self, now_s: float, start: int = 0) -> list[str]:
-        """Return the node for a read, and then the others, in order of preference."""
+        """Return the nodes for a read, in order of preference. `start` spreads readers over them."""
         table = list(self._table.values())
         turned = table[start % len(table) :] + table[: start % len(table)]
         turned.sort(key=lambda each: max(each.not_before_s, each.quiet_until_s, now_s))  # stable
