@@ -77,7 +77,7 @@ class _Term:
         self._round: asyncio.Task[None] | None = None
         self._busy: frozenset[int] = frozenset()  # the topics of that round
         self._compacted_at = self._moved_at = 0
-        self._failures: dict[int, tuple[str, float]] = {}  # by topic id: why, and when to try again
+        self._failures: dict[int, tuple[str, float]] = {}  # by topic id: the error, and when to retry
         # For how long it has been blocked, and when that was measured.
         self._blocked: tuple[float, float] | None = None
         self._alarm = ""
@@ -94,7 +94,7 @@ class _Term:
             try:
                 if self._consensus.is_leader:
                     self._report(await self._pass())
-            except RaftError as error:  # the next leader continues
+            except RaftError as error:  # the next leader resumes the work
                 logger.debug("cleaner: %s", error)
                 self._report([str(error)])
             except Exception as error:

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 class CleanerStats:
     """Counters since the node started, except for `last_pass_ms` and `waiting_bytes`."""
 
-    passes: int = 0  # over all topics
-    failures: int = 0  # of a pass, or of one topic within it
+    passes: int = 0  # each covers all topics
+    failures: int = 0  # failed passes, and failed topics within a pass
     read_bytes: int = 0
     written_bytes: int = 0
     last_pass_ms: int = 0  # Unix time of the last successful pass; 0 if there was none

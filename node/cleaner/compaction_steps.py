@@ -20,8 +20,8 @@ from quorumlog.node.cleaner.layout import highest, reached
 from quorumlog.node.cleaner.plan import Compaction, Layout, Piece, Rewrite
 from quorumlog.storage.archive.archived_topic import CompactionProgress
 
-GROUP_BYTES: Final = 256 << 10  # on average, at least: each file has a directory of all partitions
-GROUPS_MAX: Final = 64  # of a topic; this bounds its small files
+GROUP_BYTES: Final = 256 << 10  # the minimum average size, since each file lists all partitions
+GROUPS_MAX: Final = 64  # per topic, which bounds its number of small files
 
 
 def next_step(

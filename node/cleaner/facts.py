@@ -38,7 +38,7 @@ class Usage(NamedTuple):
 
     next_base: int
     size: int
-    needed: int  # bytes that must move before it can be deleted
+    needed: int  # live bytes, which must move before the segment is deleted
 
 
 class File(NamedTuple):
@@ -50,7 +50,7 @@ class File(NamedTuple):
     first_ms: int  # append times; 0: it has no records
     last_ms: int
     next_base: int  # its records are from segments before this one
-    sizes: Sequence[int] = ()  # of the bodies, by partition
+    sizes: Sequence[int] = ()  # body bytes by partition
     planned_after: int = 0  # it reflects the redactions and key rotations up to this raft index
 
 
@@ -65,7 +65,7 @@ class Backlog(NamedTuple):
 
 @dataclass(slots=True)
 class TopicFacts:
-    """One topic. The sequences are by partition."""
+    """The facts about one topic. Each sequence is indexed by partition."""
 
     topic_id: int
     name: str
@@ -74,7 +74,7 @@ class TopicFacts:
     settings: TopicSettings = UNLIMITED
     archived: ArchivedTopic = NOT_ARCHIVED
     hidden: RedactedRecords | None = None
-    logged_from: Sequence[int] = ()  # where the log continues after the archive
+    logged_from: Sequence[int] = ()  # the first offset that is read from the log instead of the archive
     backlog: Backlog | None = None
     # The first offset within the topic's age limit, the log's age limit, and the topic's size limit.
     young_from: Sequence[int] = ()
@@ -93,7 +93,7 @@ class Facts:
     now_ms: int  # from the clocks of a majority; 0 if unknown, so nothing expires
     limits: RetentionLimits
     feature_level: int
-    log_start: int  # replicated
+    log_start: int  # the replicated start of the log
     active_base: int
     log_bytes: int  # from `log_start` on
     free_bytes: int

@@ -133,7 +133,7 @@ def reached(offsets: Sequence[int], files: Sequence[File]) -> list[int]:
 
 
 def highest(offsets: Sequence[int], others: Sequence[int]) -> list[int]:
-    """Return the higher offset for each partition. A file lacks the partitions that were added later."""
+    """Return the higher offset for each partition. Older files lack the partitions that were added later."""
     return list(map(max, zip_longest(offsets, others, fillvalue=0)))
 
 

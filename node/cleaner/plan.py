@@ -15,14 +15,14 @@ class Piece(NamedTuple):
 
     files: Sequence[File]
     starts: Sequence[int]  # by partition: the first offset to keep
-    takes_log: bool  # the topic's records in the log follow, up to Layout.log_end
+    takes_log: bool  # whether it includes the topic's records in the log, up to Layout.log_end
     partitions: range | None = None  # None: all
 
 
 class Layout(NamedTuple):
     """A topic's archive files after a rewrite. The other fields are those of ArchivedTopic."""
 
-    parts: Sequence[tuple[int, int] | Piece]  # checksum and size of a retained file, or new files
+    parts: Sequence[tuple[int, int] | Piece]  # a retained file's checksum and size, or a piece to write
     next_base: int
     redacted_through: int
     dirty_bytes: int = 0
@@ -60,7 +60,7 @@ class Drop(NamedTuple):
     """Deletes the segments before `base`."""
 
     base: int
-    starts: Mapping[int, Sequence[int]]  # of the topics that lose records to a limit of the log
+    starts: Mapping[int, Sequence[int]]  # new start offsets of the topics that lose records to a log limit
 
 
 @dataclass(slots=True)
@@ -74,6 +74,6 @@ class Plan:
     releases: dict[int, Rewrite] = field(default_factory=dict)  # by topic id; they only release files
     rewrites: list[Rewrite] = field(default_factory=list)  # valid only after all `trims`
     keep_free_bytes: int = 0  # disk space to leave free during the rewrites
-    waiting_bytes: int = 0  # of compacted topics: sealed and old enough, but not compacted yet
+    waiting_bytes: int = 0  # bytes of compacted topics that are ready for compaction
     due_bytes: int = 0  # an estimate of what all due compactions and moves have to read
     blockers: list[str] = field(default_factory=list)  # why a due deletion is blocked

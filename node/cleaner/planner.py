@@ -23,7 +23,7 @@ from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 
 LEAST_PART: Final = 100  # trim only when at least 1% of a partition goes, or each pass would add an entry
-COMPACT_BYTES: Final = 1 << 20  # less is not worth a file
+COMPACT_BYTES: Final = 1 << 20  # less data is not worth a new file
 # New records may reach 50% of the retained ones. Each record is then written about three times, and the files
 # take 1.5 times the size of the live data.
 NEW_SHARE: Final = 2
@@ -34,7 +34,8 @@ STEP_BYTES: Final = 1 << 30  # the input limit of one round of moves or compacti
 STEPS: Final = 8
 STEP_S: Final = 2
 STEP_TOPICS: Final = 1_000  # in one round: they share a child process
-KEEP_FREE_BYTES: Final = 128 << 20  # for new records; a move may still use half of what is free
+# Disk space reserved for new records; a move may still use half of what is free.
+KEEP_FREE_BYTES: Final = 128 << 20
 # With less free space, nothing is retained for lagging nodes or backups.
 LOW_BYTES: Final = 2 * KEEP_FREE_BYTES
 
@@ -61,7 +62,10 @@ def plan(facts: Facts) -> Plan:
 
 
 def _last_boundary(facts: Facts) -> int:
-    """Return the newest segment that the log can start with. A deleted topic's batches may lie after it."""
+    """Return the newest segment boundary at which the log can start.
+
+    A deleted topic's batches may lie after it.
+    """
     if (
         facts.feature_level < CLEANER_LEVEL
         or not facts.oldest_segments

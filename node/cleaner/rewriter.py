@@ -37,7 +37,7 @@ SPREAD_S: Final = 120.0  # the timeout for copying files to a majority without p
 # Then the files are abandoned: the other nodes may lack space for them, which a smaller rewrite can free.
 SPREAD_ATTEMPTS: Final = 5
 _RETRY_S: Final = 1.0
-_AT_ONCE: Final = 200  # commands; applying this many blocks the event loop for a few milliseconds
+_AT_ONCE: Final = 200  # commands per batch; applying them blocks the event loop for a few milliseconds
 
 _Written: TypeAlias = tuple[Rewrite, list[RewriteResult]]
 

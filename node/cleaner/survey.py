@@ -40,7 +40,7 @@ USAGE_SEGMENTS: Final = 32
 USAGE_RUNS: Final = 5_000
 _ITEM_US: Final = 40  # to examine a topic or a file
 
-_STEP_SEGMENTS: Final = 256  # measured in one pass; until all are, the size limit retains more
+_STEP_SEGMENTS: Final = 256  # segments measured per pass; until all are, the size limit retains more
 
 # Caches the offset and append time of each partition's first unexpired record, keyed by all its inputs.
 _Unexpired: TypeAlias = dict[tuple[object, ...], dict[int, tuple[int, int]]]
@@ -71,9 +71,11 @@ class Survey:
         self._files: dict[int, File] = {}
         self._listed: dict[int, TopicFiles] = {}  # by topic id: the version that is in `_files`
         self._differences: Differences | None = None  # changes when files are added or removed
-        self._origins: dict[int, tuple[int, int]] = {}  # of these: topic id, and its `redacted_through` then
+        # For those files: the topic id, and its `redacted_through` at the time.
+        self._origins: dict[int, tuple[int, int]] = {}
         self._logged_from: dict[int, tuple[int, Sequence[int]]] = {}  # by topic id, with its archive's index
-        self._backlogs: dict[int, tuple[object, Backlog]] = {}  # with what they depend on
+        # Each with the inputs that it was computed from.
+        self._backlogs: dict[int, tuple[object, Backlog]] = {}
 
     async def collect(self, limits: RetentionLimits) -> Facts:
         """Collect and return the current facts."""
@@ -162,7 +164,7 @@ class Survey:
         return oldest_segments
 
     async def _segment(self, base: int) -> Segment | None:
-        """Describe a segment; None if its offset index is not written yet, is corrupt, or was deleted."""
+        """Describe a segment, or return None if its offset index is missing or corrupt."""
         try:
             if (offset_index := await self._offset_index(base)) is None:
                 return None

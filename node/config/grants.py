@@ -25,8 +25,8 @@ _FILE_BYTES_MAX = 4 * 1024 * 1024
 _KEYS = ("clients", "roles", "topics", "groups", "producers")
 _OBJECTS: Final = ("topics", "groups", "producers")
 _TOPICS = re.compile(r"[A-Za-z0-9._*-]{1,249}")
-_KNOWN_MAX: Final = 10_000  # clients whose grants are cached
-_PATTERNS_MAX: Final = 20_000  # that are remembered
+_KNOWN_MAX: Final = 10_000  # the number of clients whose grants are cached
+_PATTERNS_MAX: Final = 20_000  # the number of cached patterns
 
 
 class BadTable(ValueError):
@@ -67,7 +67,7 @@ class Entry(NamedTuple):
     """The permissions of some clients, as written in the file or the log."""
 
     clients: Sequence[str]  # patterns
-    roles: frozenset[str]  # of the built-in roles
+    roles: frozenset[str]  # built-in roles only
     rights: entry_pb2.Rights
     source: str
 

@@ -152,7 +152,7 @@ class Config:
     cluster: str
     node_id: str
     data: Path
-    members: Mapping[str, Address]  # of a new cluster: node id -> peer address
+    members: Mapping[str, Address]  # the initial members: node id -> peer address
     client: Endpoint
     peer: Endpoint
     http: Endpoint | None  # None: nothing is served over HTTP
@@ -169,7 +169,7 @@ class Config:
     audit_topic_bytes: int | None  # None: there is no audit topic
     login: Endpoint | None  # None: every client needs a certificate
     kafka: KafkaConfig | None = None  # None: Kafka clients are not served
-    external: Address | None = None  # of the client port, from outside the cluster's network
+    external: Address | None = None  # the client port's address from outside the cluster's network
     # The settings as they were written, for display.
     settings: tuple[ShownSetting, ...] = field(default=(), compare=False)
 

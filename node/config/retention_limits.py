@@ -13,12 +13,12 @@ from quorumlog.raft.config import DAY_S, REPLAY_BYTES
 class RetentionLimits:
     """The log's retention limits in this node's configuration. None means no limit."""
 
-    size_bytes: int | None = None  # of the newest log files
+    size_bytes: int | None = None  # the size of the newest log files to retain
     age_s: float | None = None
     # The newest bytes of the log are retained for nodes that were offline, even if all their records are
     # deleted.
     replay_bytes: int = REPLAY_BYTES
-    reclaim_within_s: float = DAY_S  # until the erasure of deleted topics begins
+    reclaim_within_s: float = DAY_S  # the delay before erasing a deleted topic's bytes begins
     # How long a compaction can be undone; the removed records stay on disk until then.
     clean_undo_s: float = 3_600.0
 

@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from typing import Final, Literal, TextIO
 
 FOLD_S: Final = 10.0
-FOLDED_MAX: Final = 1_000  # different messages that are remembered
-KEPT_LINES: Final = 1_000  # the last ones, for `quorumlog debug bundle`
+FOLDED_MAX: Final = 1_000  # the number of distinct messages that are tracked
+KEPT_LINES: Final = 1_000  # recent lines kept for `quorumlog debug bundle`
 STALL_S: Final = 0.05  # how long a full stream may delay the node before lines are dropped
 
 _PLACEHOLDER: Final = re.compile(r"%[-#0-9.]*[a-z%]|'")

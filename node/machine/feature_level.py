@@ -29,7 +29,7 @@ from quorumlog.proto.entry import UnknownEntry as UnknownEntry
 from quorumlog.proto.reason import Reason
 
 NEWEST_LEVEL: Final = 4
-CAPACITY_LEVEL: Final = 4  # more groups, the group expiry setting, and no eviction of recent producers
+CAPACITY_LEVEL: Final = 4  # more groups, group expiry, and no eviction of recent producers
 KAFKA_LEVEL: Final = 3
 CLEANER_LEVEL: Final = 4
 BIRTH_ID_LEVEL: Final = 4

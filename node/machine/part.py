@@ -22,7 +22,7 @@ P = TypeVar("P", bound="Part")
 # serialized snapshots instead: protobuf merges messages that are written one after another.
 Saved: TypeAlias = Callable[[entry_pb2.StateSnapshot], Iterable[bytes]]
 
-STAMP_BITS: Final = 12  # for the number of a command in its entry
+STAMP_BITS: Final = 12  # the low bits of a stamp number the commands within an entry
 
 
 class Context:

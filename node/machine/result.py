@@ -51,9 +51,9 @@ class Appended(NamedTuple):
     A tuple, since one is made for each batch: a frozen dataclass takes three times as long.
     """
 
-    base_offset: int  # NO_OFFSET: of a repeated transaction to a topic that was deleted since
-    time_ms: int  # of the entry that holds the batch
-    raft_index: int  # of that entry
+    base_offset: int  # NO_OFFSET for a retried transaction whose topic was deleted since
+    time_ms: int  # the time of the entry that holds the batch
+    raft_index: int  # the index of that entry
     duplicate: bool = False
 
 
@@ -111,7 +111,7 @@ class ProducerOpened:
     producer_id: int
     epoch: int
     last: LastTransaction | None = None  # its last applied transaction
-    mark: int = 0  # the highest of its transactions
+    mark: int = 0  # the highest mark of its transactions
 
 
 @dataclass(frozen=True, slots=True)

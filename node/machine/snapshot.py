@@ -9,7 +9,7 @@ from quorumlog.node.machine.part import Saved
 from quorumlog.proto import entry_pb2
 
 LOG_PER_SNAPSHOT: Final = 4  # bytes of entries for each byte of snapshot
-SEGMENTS_MAX: Final = 16  # without a snapshot: retention drops them together
+SEGMENTS_MAX: Final = 16  # the most segments between snapshots, since retention drops them together
 
 
 class _Frozen(NamedTuple):

@@ -55,9 +55,9 @@ DAY_MS: Final = 86_400_000
 class TopicSettings(NamedTuple):
     """A topic's retention, compaction and size settings. A limit of 0 means no limit."""
 
-    retention_ms: int = 0  # since a record was appended
-    retention_bytes: int = 0  # of the newest records, as they are stored
-    retention_records: int = 0  # the newest ones
+    retention_ms: int = 0  # measured from the append time
+    retention_bytes: int = 0  # the stored size of the newest records
+    retention_records: int = 0  # the number of newest records
     cleanup: int = entry_pb2.CLEANUP_DELETE
     min_compaction_lag_ms: int = 0  # younger records are all retained
     max_compaction_lag_ms: int = 7 * DAY_MS  # older records are compacted even if there are few; 0: no limit
@@ -104,9 +104,11 @@ class Topic:
     partitions: list[Partition]
     settings: TopicSettings = UNLIMITED
     thinned_at: int = 0  # raft index of the last entry that removed or restored individual records
-    compacted_at: int = 0  # of the last compaction, from level 3 on: a backup may overlap a redaction
+    # Raft index of the last compaction, from level 3 on: a backup may overlap a redaction.
+    compacted_at: int = 0
     restores: tuple[entry_pb2.RestoredEnds, ...] = ()  # only a restore writes them, into the first snapshot
-    written_at: int = 0  # of the last entry with a batch for it, even a refused one; from level 4 on
+    # Raft index of the last entry with a batch for it, even a refused one; from level 4 on.
+    written_at: int = 0
 
 
 class FrozenTopic(NamedTuple):

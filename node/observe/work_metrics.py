@@ -27,10 +27,7 @@ GROUP_TOPICS_MAX: Final = 2_000
 
 
 class WorkMetrics:
-    """Collects these metrics.
-
-    It yields to the event loop after each group, since lag is summed by partition.
-    """
+    """Collects the metrics of groups, queues, the cleaner and quotas, yielding after each group."""
 
     def __init__(self, machine: LogMachine, services: Services) -> None:
         self._machine = machine

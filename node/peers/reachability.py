@@ -17,7 +17,7 @@ from quorumlog.node.config.parse import Address
 logger = logging.getLogger(__name__)
 
 _PAUSE_S: Final = 1.0
-_REDIAL_S = 0.2  # it may be starting
+_REDIAL_S = 0.2  # the node may still be starting
 
 
 async def why_unknown(host: str) -> str:

@@ -81,7 +81,7 @@ class _Relay:
         self._sent = 0
         self._answered = 0
         self._sender: asyncio.Task[None] | None = None
-        self._failure: Exception | None = None  # of reading the caller's requests
+        self._failure: Exception | None = None  # the error from reading the caller's requests
 
     async def run(self) -> None:
         """Pass messages until either side ends.

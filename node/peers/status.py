@@ -48,8 +48,8 @@ class StatusCollector:
         self._started = time.monotonic()
         self.version = metadata.version("quorumlog")
         self.http_address = ""  # advertised; empty: nothing is served over HTTP
-        self.wire_address = ""  # the same for the fast wire
-        self.login_address = ""  # the same for users with passwords
+        self.wire_address = ""  # advertised; empty if the fast wire is off
+        self.login_address = ""  # advertised; empty if the login port is off
 
     @property
     def sync_policy(self) -> str:

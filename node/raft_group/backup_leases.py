@@ -12,7 +12,7 @@ from typing import Final
 
 LEASE_S: Final = 15.0  # after the last renewal: how long a killed backup delays the cleaner
 HOLD_S_MAX: Final = 3600.0  # without progress; older releases report none, and copy 180 GB at 50 MB/s
-REST_S: Final = 300.0  # for the cleaner to catch up
+REST_S: Final = 300.0  # the pause in which the cleaner catches up
 LEASES_MAX: Final = 64
 
 

@@ -40,7 +40,7 @@ class ReadReadiness:
         self._tasks: list[asyncio.Task[None]] = []
         self._is_starting = False  # no probe has been quick enough yet
         self._current_at_s = 0.0  # when the last successful probe began
-        self._begun = self._succeeded = 0  # numbers of probes
+        self._begun = self._succeeded = 0  # probe sequence numbers
         self._probe_due = asyncio.Event()
         self._changed = Signal()
 

@@ -24,9 +24,12 @@ _AGE_PARTS: Final = 100  # a merged run covers at most 1% of its age
 
 @dataclass(slots=True)
 class _Run:
-    """Consecutive entries. An offset is an entry's time less the monotonic time at which it was applied."""
+    """A run of consecutive entries.
 
-    raft_index: int  # of the last one, as are the two times
+    An *offset* here is an entry's log time minus its monotonic apply time.
+    """
+
+    raft_index: int  # the index and both times are those of the run's last entry
     time_ms: int
     applied_ms: float
     offset_ms_min: float
@@ -103,7 +106,8 @@ class Stopwatch:
         self._consensus = consensus
         self._machine = machine
         self._is_current = is_current
-        self._caught_up: tuple[int, float] | None = None  # the applied index then, and the monotonic time
+        # The applied index and monotonic time at which this node caught up.
+        self._caught_up: tuple[int, float] | None = None
         self._clock: Callable[[], float]  # once it has caught up
         machine.on_time = self._on_time
         machine.on_replaced = self._on_replaced

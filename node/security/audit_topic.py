@@ -35,10 +35,10 @@ from quorumlog.proto.protocol import MIB
 logger = logging.getLogger(__name__)
 
 PAUSE_S: Final = 1.0
-DENIALS_MAX: Final = 100  # buffered, and therefore per second
+DENIALS_MAX: Final = 100  # buffered denials, and therefore denials per second
 CHANGES_MAX: Final = 2_000
 FIELD_LENGTH_MAX: Final = 2_048
-_BATCH_EVENTS: Final = 50  # of 300 bytes, usually: far below any sensible limits.batch_bytes
+_BATCH_EVENTS: Final = 50  # about 300 bytes each, far below any sensible limits.batch_bytes
 
 
 class AuditorCall:
@@ -76,7 +76,7 @@ class AuditTopic(logging.Handler):
         self._waiting: list[tuple[bool, Record]] = []  # each event, and whether it is a denial
         self._counts: Counter[bool] = Counter()  # buffered events, by whether they are denials
         self._dropped = 0
-        self._has_warned = False  # that a user topic has the name
+        self._has_warned = False  # warned that a user topic has the name
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:

@@ -32,7 +32,7 @@ from quorumlog.proto.login.authorization import credentials_in
 from quorumlog.proto.reason import Reason
 
 WAITING_MAX: Final = 256  # checks that wait for the thread
-CONNECTIONS_MAX: Final = 8192  # that are remembered
+CONNECTIONS_MAX: Final = 8192  # the number of connections with a cached login
 
 _WRONG: Final = "wrong user, password or token"
 _MISSING: Final = "expected a user and password, or a token"
@@ -108,7 +108,7 @@ def _source(peer: str) -> str:
 
 
 class _Login(NamedTuple):
-    fingerprint: bytes  # of the authorization
+    fingerprint: bytes  # a hash of the authorization header
     check: asyncio.Task[Principal | None]
 
 

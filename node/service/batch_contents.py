@@ -10,7 +10,7 @@ from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import BadBatch, BatchTooLarge, ParsedBatch
 
-_TRACE: Final = ("traceparent", "tracestate")  # these headers do not count as a record's own
+_TRACE: Final = ("traceparent", "tracestate")  # these headers do not count towards a record's size
 _RECORDS_PER_STEP: Final = 4_096
 _RECORDS_PER_US: Final = 8
 _BYTES_PER_US: Final = 1_000

@@ -17,7 +17,7 @@ from quorumlog.raft.base.alarms import Alarm
 logger = logging.getLogger("quorumlog.node.service.capacity_watch")  # stable in log output
 
 CHECK_S: Final = 0.5
-_LOG_S: Final = 60.0  # between two lines about one table
+_LOG_S: Final = 60.0  # the minimum interval between log lines about one table
 _GROUPS_PER_TURN: Final = 16  # about 2 ms
 
 

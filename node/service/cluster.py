@@ -25,7 +25,7 @@ from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import OutcomeUnknown
 
-_TIMEOUT_S = 1.0  # for the other nodes' responses, if the caller names none
+_TIMEOUT_S = 1.0  # the default timeout for other nodes' responses
 _TIMEOUT_S_MAX = 30.0
 # For a membership change without a deadline: a learner may have to copy the whole log.
 _CHANGE_S = 30.0
@@ -34,7 +34,7 @@ _CHANGE_S_MAX = 3600.0
 _TRANSFER_S = 2.0
 _TRANSFER_S_MAX = 30.0
 _NODE_ID_LENGTH_MAX = 64
-_NEWCOMER_S = 5.0  # for a node that is to be added to begin listening
+_NEWCOMER_S = 5.0  # how long a new node may take to start listening
 _SESSION_S = 10.0  # and to connect to the leader; callers retry meanwhile
 
 

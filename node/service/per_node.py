@@ -27,7 +27,7 @@ from quorumlog.storage.frame import parse_header
 from quorumlog.storage.log import Log
 from quorumlog.storage.quarantine import SealedFile
 
-_BYTES_PER_S = 64 * 10**6  # if the caller names no rate: a fraction of what a disk gives
+_BYTES_PER_S = 64 * 10**6  # the default rate, a fraction of a disk's throughput
 _BYTES_PER_S_MAX = 10**9
 _BYTES_PER_S_MIN = 64 * 1024
 _STEP_COST = 512 * 1024

@@ -26,7 +26,7 @@ _UNITS: Final = {WRITING: "bytes", READING: "bytes", ASKING: "requests"}
 _BURST_S: Final = 1.0  # the burst allowance, in seconds of quota
 _WAIT_S: Final = 1.0  # the longest wait of a unary request
 _POLL_S: Final = 1.0  # between checks while waiting, since the quota may change
-_OWNERS_MAX: Final = 10_000  # whose debts are remembered
+_OWNERS_MAX: Final = 10_000  # the number of owners whose debts are tracked
 
 
 class Throttle:
@@ -34,11 +34,11 @@ class Throttle:
 
     def __init__(self, machine: LogMachine) -> None:
         self.held_s: Counter[tuple[str, str]] = Counter()  # by the pattern of the quota, and its kind
-        self.refused: Counter[tuple[str, str]] = Counter()  # requests: the wait was too long
+        self.refused: Counter[tuple[str, str]] = Counter()  # requests refused because the wait was too long
         self._machine = machine
         self._quotas: tuple[Quota, ...] = ()  # the quotas from which `_limits` was built
         self._limits: dict[tuple[str, str], tuple[int, str]] = {}  # by owner and kind: limit, pattern
-        self._paid_s: dict[tuple[str, str], float] = {}  # when all bytes written or read are paid for
+        self._paid_s: dict[tuple[str, str], float] = {}  # the time at which the owner's debt is paid off
 
     @property
     def limits(self) -> Iterator[tuple[str, str, int]]:

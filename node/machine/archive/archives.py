@@ -34,8 +34,9 @@ class Archives(Part):
         self._topics = parts[Topics]
         self._level = parts[FeatureLevel]
         self.topics: dict[int, ArchivedTopic] = {}  # never replaced, because storage holds a reference to it
-        self._file_count = 0  # of all topics, without those of undos
-        self.on_written: Callable[[int], None] = lambda records: None  # CurrentKey counts them
+        self._file_count = 0  # across all topics, excluding undo files
+        # CurrentKey counts the encrypted batches.
+        self.on_written: Callable[[int], None] = lambda records: None
 
     @property
     def file_count(self) -> int:

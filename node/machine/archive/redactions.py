@@ -25,13 +25,13 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 
-MAX_OFFSETS: Final = 100_000  # hidden at one time: 8 bytes each in every snapshot
+MAX_OFFSETS: Final = 100_000  # pending redactions: 8 bytes each in every snapshot
 
 
 class RedactedRecords(NamedTuple):
     """The redacted records of one topic."""
 
-    raft_index: int  # of the last entry that added some
+    raft_index: int  # the last entry that redacted records
     offsets: Mapping[int, tuple[int, ...]]  # by partition, ascending
     changes_key: bool = False
     earlier: RedactedRecords | None = None  # the oldest round; the fields above include it

@@ -23,9 +23,9 @@ LEVEL_3_GROUPS: Final = 4_096
 LEVEL_3_PARTITIONS: Final = 131_072
 IDLE_EVENTS: Final = 4  # the history of an idle group in a large table, which bounds the snapshot
 MAX_NAME_BYTES: Final = 249
-MAX_PARTITIONS: Final = 1_000_000  # of all groups together: 40 MB
+MAX_PARTITIONS: Final = 1_000_000  # across all groups: 40 MB
 MAX_ALL_METADATA: Final = 4 << 20  # characters of commit metadata
-MAX_SETTINGS_BYTES: Final = 16 * 1024  # of a group
+MAX_SETTINGS_BYTES: Final = 16 * 1024  # per group
 MAX_ALL_SETTINGS: Final = LEVEL_3_GROUPS * MAX_SETTINGS_BYTES
 FAIR_METADATA_BYTES: Final = MAX_ALL_METADATA // LEVEL_3_PARTITIONS
 ASSIGNORS: Final = ("", "sticky", "range")
@@ -232,14 +232,14 @@ class Groups(Part):
 
     def set_metadata(self, group: Group, changes: Iterable[tuple[int, int, str]]) -> None:
         """Store a commit's metadata with each partition's offset, as far as space allows."""
-        total: int | None = None  # of all groups; counted at most once, when it is needed
+        total: int | None = None  # the size across all groups, computed on demand
         for topic_id, partition, text in changes:
             ownership = group.topics[topic_id]
             before = ownership.metadata.pop(partition, "")
             if total is not None:
                 total -= len(before)
             size = len(text.encode())
-            if size > FAIR_METADATA_BYTES:  # else all of them fit
+            if size > FAIR_METADATA_BYTES:  # small metadata always fits
                 if total is None:
                     self._totals.stale[group.group_id] = group
                     total = self.usage.metadata

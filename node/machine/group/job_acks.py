@@ -17,7 +17,7 @@ from quorumlog.proto.reason import Reason
 
 # Runs and failed records per partition. A dispatcher stops delivering above half of this.
 MAX_SETTLED: Final = 8_192
-MAX_ALL_SETTLED: Final = 262_144  # of all partitions: 64 MiB
+MAX_ALL_SETTLED: Final = 262_144  # across all partitions: 64 MiB
 FAIR_SETTLED: Final = 64  # always available to a partition
 _EVENTS: Final = {entry_pb2.DEAD: "dead", entry_pb2.ENDED: "ended", entry_pb2.EXPIRED: "expired"}
 
@@ -28,7 +28,7 @@ class _Finding(NamedTuple):
     group: Group
     ownership: Ownership
     runs: Sequence[Run]
-    end: int  # of the partition
+    end: int  # the partition's end offset
 
 
 class JobAcks(Part):

@@ -17,7 +17,7 @@ from quorumlog.proto.reason import Reason
 MAX_MEMBERS: Final = 10_000
 MAX_MEMBERS_PER_GROUP: Final = 1_000
 MAX_JOIN_BYTES: Final = 64 * 1024
-MAX_ALL_JOINS: Final = 16 << 20  # bytes of all members
+MAX_ALL_JOINS: Final = 16 << 20  # the total size of all members' subscriptions
 FAIR_JOIN_BYTES: Final = MAX_ALL_JOINS // MAX_MEMBERS
 MAX_GLOBS: Final = 16
 MIN_LEASE_MS: Final = 1_000
@@ -51,7 +51,7 @@ class Memberships(Part):
         problem = "Kafka consumers are using it" if group.is_classic and group.members else _why_bad(join)
         if problem is not None:
             return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
-        if join.ByteSize() > FAIR_JOIN_BYTES:  # else all of them fit
+        if join.ByteSize() > FAIR_JOIN_BYTES:  # small joins always fit
             others = self._groups.usage.member_bytes
             if others + join.ByteSize() > MAX_ALL_JOINS:
                 problem = f"the subscriptions of all members have reached the limit of {MAX_ALL_JOINS} bytes"

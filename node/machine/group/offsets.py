@@ -139,7 +139,7 @@ class GroupOffsets(Part):
                 ownership.release(step.partition, context.stamp)
         if not commit.keep:
             self._groups.set_metadata(group, ((s.topic_id, s.partition, s.metadata) for s in steps))
-        if commit.deletes and group.is_classic:  # or the whole topic would count as its lag
+        if commit.deletes and group.is_classic:  # otherwise the whole topic would count as lag
             for topic_id in {step.topic_id for step in steps}:
                 if not any(group.topics[topic_id].offsets) and not any(group.topics[topic_id].owners):
                     self._groups.drop_topic(group, topic_id)

@@ -37,10 +37,10 @@ class Ownership:
     def __init__(self, partitions: int) -> None:
         for name in _COLUMNS:
             setattr(self, name, array("Q", bytes(8 * partitions)))
-        self.metadata: dict[int, str] = {}  # of commits, by partition
+        self.metadata: dict[int, str] = {}  # commit metadata by partition
         self.stopped_at: dict[int, int] = {}  # the offset whose record was deleted, until a seek
         self.settled: dict[int, Settled] = {}  # of a queue, by partition; empty ones are left out
-        self.dead = 0  # records of a queue that members gave up
+        self.dead = 0  # a queue's records that were given up
         self.expired = 0
 
     def __len__(self) -> int:

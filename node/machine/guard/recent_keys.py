@@ -41,7 +41,7 @@ class RecentKeys(Part):
     def __init__(self, _parts: Parts) -> None:
         self._windows: dict[PartitionKey, Window] = {}
         self._scope = 0, 0  # the windows belong to this segment (its base) and encryption key (its id)
-        self._count = 0  # of the keys that were added since the windows were cleared
+        self._count = 0  # keys added since the windows were cleared
 
     @property
     def count(self) -> int:

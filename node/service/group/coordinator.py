@@ -31,8 +31,8 @@ GATHER_S_MAX: Final = 2.0
 GIVE_BACK_S: Final = 60.0
 MOVES_MAX: Final = 2_048  # in one entry: applying it and telling the members takes about 15 ms
 _TOPICS_MAX: Final = 512  # in one entry: applying a topic costs as much as ten moves
-_RETRY_S: Final = 1.0  # for a proposal that was not applied
-_FULL_S: Final = 60.0  # for an operation that exceeded the state's capacity
+_RETRY_S: Final = 1.0  # the retry delay after a proposal that was not applied
+_FULL_S: Final = 60.0  # the retry delay after an operation that exceeded the state's capacity
 _STEP_S_MAX: Final = 1.0
 
 
@@ -277,7 +277,7 @@ class Coordinator:
 def _take(
     group: Group, places: Mapping[int, Sequence[tuple[int, int]]], reason: str
 ) -> entry_pb2.Operation | None:
-    """Return the operation that revokes partitions, given as partition and grant by topic."""
+    """Return the operation that revokes partitions. They are given by topic, as (partition, grant) pairs."""
     if not places:
         return None
     topics = [

@@ -15,9 +15,10 @@ from quorumlog.proto.delays import topic_of
 
 _DAY_MS: Final = 86_400_000
 UNUSED_MS: Final = 30 * _DAY_MS
-NEVER_READ_MS: Final = _DAY_MS  # no member had a partition, and no one has set an offset
-EMPTY_MS: Final = 600_000  # a consumer group with neither offsets nor settings
-UNUSED_NAME_MS: Final = 7 * _DAY_MS  # of a producer without a mark; the others are for operators
+NEVER_READ_MS: Final = _DAY_MS  # the expiry of a group that never had an assignment or an offset
+EMPTY_MS: Final = 600_000  # the expiry of a consumer group with neither offsets nor settings
+# The expiry of a producer name without a mark; operators delete the others.
+UNUSED_NAME_MS: Final = 7 * _DAY_MS
 
 
 def expired(groups: Iterable[Group], machine: LogMachine, now_ms: int) -> Iterator[entry_pb2.DeleteGroup]:

@@ -29,7 +29,7 @@ from quorumlog.storage.errors import Corrupt
 logger = logging.getLogger("quorumlog.node.service.group.keeper")  # stable in log output
 
 _CONFIRM_S: Final = 5.0
-_STEP_PAUSE_S: Final = 0.05  # between the steps of a large assignment: no write waits for two of them
+_STEP_PAUSE_S: Final = 0.05  # between the steps of a large assignment, so that no write waits for two
 _POLL_S_MAX: Final = 0.5  # the lease clock advances by at most a second per reading
 _EXPIRY_S: Final = 60.0
 

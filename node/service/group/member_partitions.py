@@ -42,8 +42,8 @@ class MemberPartitions:
         self._member_id = member_id
         self._owner = owner
         self._sent: dict[tuple[int, int], int] = {}  # topic id and partition -> the last grant sent
-        self._names: dict[int, str] = {}  # of the topics it was told of
-        self._asked: dict[tuple[int, int], int] = {}  # revocation requested: the grant
+        self._names: dict[int, str] = {}  # the names of the topics that were sent to the member
+        self._asked: dict[tuple[int, int], int] = {}  # the grants whose revocation was requested
         self._releasing: set[tuple[int, int]] = set()  # being released now
         self._compared: object = None  # the result of held_by() that was last sent to the member
         for each in held:

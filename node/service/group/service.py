@@ -27,7 +27,7 @@ from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.errors import Corrupt, NotHere
 
-_OFFSETS_MAX: Final = 10_000  # in a request
+_OFFSETS_MAX: Final = 10_000  # per request
 _SEEK_ATTEMPTS: Final = 5  # one is repeated only if a commit or a rebalance overtakes it
 _OFFSET_US: Final = 3  # to look up the topic of an offset
 _DESCRIBE_US: Final = 10  # for a partition

@@ -67,7 +67,7 @@ class MemberSession:
         self._responses: deque[service_pb2.GroupMessage] = deque()
         self._work: MemberWork
         self._join_request = pb.MemberJoin()
-        self._heartbeats = 0  # that have fired `awake`: they change nothing that the member must hear
+        self._heartbeats = 0  # the number of `awake` signals due to heartbeats, which cause no updates
         self._written = Signal()  # there is buffer space for more responses
         self._why: Exception | None = None  # why the stream must end
         self._has_left = False

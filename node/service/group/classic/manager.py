@@ -27,7 +27,7 @@ from quorumlog.raft.base.errors import OutcomeUnknown, RaftError
 
 logger = logging.getLogger("quorumlog.node.service.group.classic.keeper")  # stable in log output
 
-GROUP_BYTES_MAX: Final = 4 * MIB  # of metadata and assignments: a generation is one entry
+GROUP_BYTES_MAX: Final = 4 * MIB  # metadata and assignments per group, because a generation is one entry
 _TICK_S: Final = 0.05
 _RETRY_S: Final = 0.5
 

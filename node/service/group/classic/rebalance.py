@@ -106,9 +106,9 @@ class Rebalancer:
     next_s: float = math.inf
     _changes: int = 0
     _offered: dict[str, float] = field(default_factory=dict)  # ids for new members, until they expire
-    _deadline_s: float = math.inf  # of PREPARING and COMPLETING
+    _deadline_s: float = math.inf  # the timeout of PREPARING or COMPLETING
     _gathers_until_s: float = 0.0
-    _first_join_s: float = -math.inf  # of a group that was empty
+    _first_join_s: float = -math.inf  # when the first member joined an empty group
 
     @classmethod
     def of(cls, group: Group, now_s: float) -> Rebalancer:

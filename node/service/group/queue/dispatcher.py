@@ -53,7 +53,7 @@ class Backlog:
         self._served: dict[int, float] = {}  # topic id -> records dispatched, divided by its weight
         self._turns: dict[
             frozenset[int], list[tuple[float, int]]
-        ] = {}  # of this round: heaps by subscription
+        ] = {}  # heaps by subscription, for the current round
 
     def count(self, place: PartitionKey, records: int) -> None:
         """Set how many records of a partition are ready."""
@@ -459,7 +459,7 @@ class _Budget:
 
     def __init__(self, now_s: float) -> None:
         self.next_s = 0.0  # when dispatching may resume
-        self._spent = 0.0  # of this second's records
+        self._spent = 0.0  # records dispatched in the current second
         self._at_s = now_s
 
     def most(self, settings: entry_pb2.GroupSettings, in_flight: int, now_s: float) -> int:

@@ -21,7 +21,7 @@ from quorumlog.proto.delays import READY, topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
-_RECORDS_MAX: Final = 1_000  # of each partition
+_RECORDS_MAX: Final = 1_000  # per partition
 _WAIT_S: Final = 5.0
 _PARTITION_US: Final = 15  # to describe one
 _RECORD_US: Final = 4

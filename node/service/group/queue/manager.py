@@ -81,7 +81,8 @@ class QueueManager:
         self._expires_s = 0.0  # when to look for records that are too old
         self._overdue_s = 0.0  # when to check for abandoned or timed-out records
         self._resumes_s = 0.0  # when to propose the end of a pause again
-        self._checking: dict[asyncio.Task[None], int] = {}  # for gaps, and the id of the member that waits
+        # Running gap checks, and the id of the member that waits for each.
+        self._checking: dict[asyncio.Task[None], int] = {}
         self._awake = Signal()
         self._tasks: dict[asyncio.Task[None], None] = {}  # in the order in which they began
         raft_group.on_appended.append(self._on_appended)

@@ -24,9 +24,9 @@ from quorumlog.proto.protocol import HANDLER_TIMEOUT_MS
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 
-_RECORDS_MAX: Final = 100_000  # in one message
+_RECORDS_MAX: Final = 100_000  # per message
 _SETTLES_MAX: Final = 4  # in flight; a client sends them one at a time
-_AT_ONCE: Final = 200  # failed records, each of which may become a dead letter
+_AT_ONCE: Final = 200  # failed records handled concurrently; each may become a dead letter
 # These errors affect one partition, whose jobs the member has lost. Its other outcomes still count.
 _MOVED: Final = Reason.FENCED_MEMBER, Reason.UNKNOWN_TOPIC, Reason.PERMISSION_DENIED
 

@@ -70,7 +70,7 @@ class QueuePartition:
         self._due: dict[int, float] = {}
         self._apart: list[int] = []
         self._suspects: set[int] = set()
-        self._isolated: set[int] = set()  # of them
+        self._isolated: set[int] = set()  # the suspects that are isolated
         for offset, failure in self._settled.failed.items():
             self._wait(offset, now_s + failure.delay_ms / 1000)
             heapq.heappush(self._apart, offset)
