@@ -275,7 +275,7 @@ async def test_a_consumer_that_vanishes_loses_its_partitions(log: AsyncEmbeddedL
     async with log.consumer("one", group="billing") as consumer:
         assert await take(consumer, 1) == [b"2"]
     events = [(event.kind, event.reason) for event in (await log.describe_group("billing")).events]
-    assert any(kind == "left" and "nothing was heard" in why for kind, why in events)
+    assert any(kind == "left" and "session timed out" in why for kind, why in events)
 
 
 async def test_a_second_process_with_the_same_instance_id_replaces_the_first(log: AsyncEmbeddedLog) -> None:

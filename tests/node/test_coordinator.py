@@ -240,7 +240,7 @@ def test_who_asks_for_nothing_loses_its_partitions_if_the_group_says_so(side: Si
     assert on_poll_delay(one, 59) == []
     assert on_poll_delay(one, 60) == ["take_partitions", "assign_partitions"]
     assert side.owners() == {two.member_id: 4}
-    assert "its program has asked for no record for 60 s" in {event.reason for event in side.group.events}
+    assert "its consumer has not polled for 60 s" in {event.reason for event in side.group.events}
     assert on_poll_delay(two, 60) == [], "there is no one else"
     assert on_poll_delay(one, 0) == ["take_partitions", "assign_partitions"], (
         "it has come back, and the other has not"

@@ -177,7 +177,7 @@ class Coordinator:
         if not gone:
             return None
         leaving = entry_pb2.LeaveGroup(
-            group_id=group.group_id, member_ids=gone, reason="nothing was heard of it any more"
+            group_id=group.group_id, member_ids=gone, reason="its session timed out"
         )
         return entry_pb2.Operation(leave_group=leaving)
 
@@ -196,7 +196,7 @@ class Coordinator:
                         late.setdefault(topic_id, []).append((partition, granted_at))
         others = {key: at_s for key, at_s in self._asked.items() if key[0] != group.group_id}
         self._asked = others | asked
-        return _take(group, late, f"not given back within {GIVE_BACK_S:.0f} s")
+        return _take(group, late, f"not released within {GIVE_BACK_S:.0f} s")
 
     def _taking_over(self, group: Group) -> entry_pb2.Operation | None:
         """Revoke the partitions of members that have stopped polling, if others can read them."""
@@ -212,7 +212,7 @@ class Coordinator:
                 if owner in stalled:
                     theirs.setdefault(topic_id, []).append((partition, ownership.granted_at[partition]))
         seconds = group.settings.stall_ms / 1000
-        return _take(group, theirs, f"its program has asked for no record for {seconds:g} s")
+        return _take(group, theirs, f"its consumer has not polled for {seconds:g} s")
 
     # Assignment.
 

@@ -244,7 +244,7 @@ class QueueManager:
     def _settle_overdue(self, dispatcher: Dispatcher, now_s: float) -> None:
         for job in list(dispatcher.overdue(now_s)):
             where = AckTarget(dispatcher.group.group_id, job.place, job.granted_at)
-            held = "its consumer is gone, or had it for too long"
+            held = "its worker disconnected or timed out"
             self._spawn(self.fail(where, job.records, held))
 
     def _dispatch(self, dispatcher: Dispatcher, now_s: float) -> bool:

@@ -171,7 +171,7 @@ class MemberJobs:
         work = []
         expired = [(each.offset, each.offset + 1) for each in jobs.failed if each.expired]
         if expired:
-            why = "its sender has said until when it is of use"
+            why = "its deadline has passed"
             work.append(self._manager.ack_batcher.give_up(where, expired, entry_pb2.EXPIRED, why))
         if jobs.runs:
             work.append(self._manager.ack_batcher.settle(where, runs))
@@ -184,7 +184,7 @@ class MemberJobs:
     async def _fail(self, where: AckTarget, failed: service_pb2.FailedJob) -> None:
         records = Range(failed.offset, 1, failed.attempt)
         delay_ms = failed.delay_ms if failed.HasField("delay_ms") else None
-        why = failed.reason or "its consumer said so"
+        why = failed.reason or "rejected by its worker"
         await self._manager.fail(where, records, why, delay_ms, final=failed.final)
 
     def _check_offsets(self, jobs: service_pb2.SettledJobs, runs: Iterable[Run]) -> None:
