@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorumlog.proto import entry_pb2
+from quorumlog.proto.entry_pb2 import SYNC_ALWAYS
 from quorumlog.raft.base.machine import Machine
 from quorumlog.raft.engine import Engine
 from quorumlog.storage.log import Log
@@ -12,7 +12,7 @@ class Durability:
     """Decides how far this node's copy counts. `leader_policy` is the last one that a leader sent."""
 
     def __init__(self, log: Log, machine: Machine, engine: Engine) -> None:
-        self.leader_policy: int = entry_pb2.SYNC_ALWAYS
+        self.leader_policy: int = SYNC_ALWAYS
         self.wanted_index = 0  # synced under any policy, so that old files can be deleted
         self._log = log
         self._machine = machine
@@ -27,14 +27,15 @@ class Durability:
         """
         if not self._engine.is_leader:
             return self.leader_policy
-        return self._machine.sync_policy if self._engine.is_leader_ready else entry_pb2.SYNC_ALWAYS
+        policy = self._machine.sync_policy
+        return policy if policy == SYNC_ALWAYS or self._engine.is_leader_ready else SYNC_ALWAYS
 
     def countable(self, index: int) -> int:
         """Return how far this node's copy of the entries up to `index` counts: under `always`, if durable."""
         durable_index = self._log.durable_index
-        return index if index <= durable_index or self.policy != entry_pb2.SYNC_ALWAYS else durable_index
+        return index if index <= durable_index or self.policy != SYNC_ALWAYS else durable_index
 
     def check(self, index: int) -> None:
         """Assert that an entry may be acknowledged or committed: under `always`, only once it is durable."""
         if index > self._log.durable_index:
-            assert self.policy != entry_pb2.SYNC_ALWAYS, f"entry {index} counts before it is durable here"
+            assert self.policy != SYNC_ALWAYS, f"entry {index} counts before it is durable here"

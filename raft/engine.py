@@ -291,16 +291,18 @@ class Engine(SyncObj):  # type: ignore[misc]
 
     # Calls by the replica -------------------------------------------------------------------------
 
-    def heard_leader(self, peer_id: str, term: int, now: float, redraws: bool) -> None:
+    def heard_leader(self, peer_id: str, term: int, now: float, redraws: bool) -> bool:
         """Follow the sender of a message, and restart the election timeout (§5.2). It saves a new term.
 
         Without `redraws`, a message of the known leader reuses the last random timeout, which is cheaper.
+        Returns False in that case, since role, term and leader are unchanged.
         """
         leader: Any = self._SyncObj__raftLeader
         if redraws or term != self.term or leader is None or leader.id != peer_id or self._may_campaign:
             self.deliver(peer_id, {"type": "append_entries", "term": term, "commit_index": 0})
-        else:
-            self._SyncObj__raftElectionDeadline = now + self._timeout_s + self._extension_s
+            return True
+        self._SyncObj__raftElectionDeadline = now + self._timeout_s + self._extension_s
+        return False
 
     def heard_follower(self, peer_id: str, now: float) -> None:
         """Record a voter's reply in this term, for check-quorum."""

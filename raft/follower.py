@@ -7,6 +7,7 @@ durable. Otherwise it replies after its next fsync.
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,8 +16,9 @@ from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage
 from quorumlog.raft.base.messages import Append, short_ack
 from quorumlog.raft.context import ReplicaContext
-from quorumlog.raft.log import Accepted, Rejected
+from quorumlog.raft.log import Rejected
 from quorumlog.storage.errors import NoSpace
+from quorumlog.storage.format import STARTS_SEGMENT
 from quorumlog.storage.frame import BadFrame, Frame, check_link, iterate_frames
 
 logger = logging.getLogger(__name__)
@@ -78,7 +80,7 @@ class Follower:
         if checked.truncate_from is not None:  # before the space check, since it may free space
             logger.info("replacing conflicting entries from index %d", checked.truncate_from)
             self._raft_log.truncate_from(checked.truncate_from)
-        if checked.frames and not self._append(checked):
+        if checked.frames and not self._append(checked.frames):
             self._reply(peer_id, AppendReply.NO_SPACE, 0, round_number)
             return
         self._raft_log.follow_commit(leader_commit, checked.verified_index)
@@ -112,16 +114,17 @@ class Follower:
         if match is not None and self._is_current(match) and not self.reported_waiters:
             self._acknowledge(match, always=True)
 
-    def _append(self, checked: Accepted) -> bool:
+    def _append(self, frames: Sequence[Frame]) -> bool:
         """Write the new entries. Return False, with nothing written, if the disk is full."""
-        size, rolls = 0, False
-        for frame in checked.frames:
+        size = rolls = 0
+        for frame in frames:
             size += frame.size
-            rolls = rolls or frame.starts_segment
-        if not self._alarms.ensure_follower_space(size, len(checked.frames), rolls=rolls):
+            rolls |= frame.flags & STARTS_SEGMENT
+        needs_space = rolls or self._alarms.raised or not self._log.fits(size)
+        if needs_space and not self._alarms.ensure_follower_space(size, len(frames), rolls=bool(rolls)):
             return False
         try:
-            self._raft_log.append(checked.frames)
+            self._raft_log.append(frames)
         except NoSpace as error:  # a copy-on-write file system can refuse allocated space
             self._alarms.disk_full(error)
             return False

@@ -224,6 +224,8 @@ class RaftLog:
         match are kept, even if the message ends before them.
         """
         verified = previous_index + len(frames)
+        if previous_index == self.last_index and previous_term == self.last_term:
+            return Accepted(frames, None, verified)
         if previous_index < self.commit_index:
             committed = self.commit_index - previous_index
             for frame in frames[:committed]:

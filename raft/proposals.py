@@ -271,7 +271,7 @@ class Proposer:
     ) -> Frame | None:
         """Accept a command; `resolve` is called once, with its outcome. Raises NotProposed.
 
-        Returns its entry if it was appended at once. Otherwise the next tick calls `propose_waiting`.
+        Returns its entry if that can take the fast path. Otherwise the next tick appends or sends it.
         """
         if self.is_stopping:
             raise Stopping("this node is shutting down")
@@ -284,8 +284,9 @@ class Proposer:
             frame = self._append_group([pending])
         else:
             self.proposals.offer(proposal, now + timeout_s, resolve).queued_at = now
-        if frame is None:
+        if frame is None or frame.flags & layout.STARTS_SEGMENT:
             self._wake()
+            return None
         return frame
 
     def propose_waiting(self) -> None:
@@ -323,13 +324,10 @@ class Proposer:
         if self._crowded:
             self._crowded -= 1
             return False
-        size = proposal.size
         return (
             self._raft_log.applied_index == self._raft_log.last_index
             and self._machine.sync_policy == SYNC_ALWAYS  # the end of its fsync then continues the work
-            and size <= SMALL_BYTES
-            and not proposal.rolls
-            and self._log.fits(size)
+            and proposal.size <= SMALL_BYTES
         )
 
     def _append_group(self, group: Sequence[PendingProposal]) -> Frame | None:
@@ -338,7 +336,8 @@ class Proposer:
         if not (group := _refuse_above(level, group)):
             return None
         draft = self._draft_of(group, level)
-        if not self._has_space(draft, self._alarms.ensure_space):
+        needs_space = draft.rolls or self._alarms.raised or not self._log.fits(draft.size)
+        if needs_space and not self._has_space(draft, self._alarms.ensure_space):
             group = _refuse_for_space(group, self._alarms, keeps_urgent=True)
             draft = self._draft_of(group, level)
             if not group or not self._has_space(draft, self._alarms.ensure_urgent_space):

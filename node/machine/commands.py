@@ -96,9 +96,8 @@ class Commands:
         if handler is None or handler.level > self._level.newest:
             raise UnknownEntry(f"entry {context.raft_index}: unknown operation")
         message, body = getattr(operation, name), context.next_body
-        context.next_body += handler.body_size(message)
-        if name == "append":
-            self._appends.note_body(message, context)
+        if name == "append":  # no other operation has a body
+            context.next_body += self._appends.note_body(message, context)
         return handler, message, body
 
 

@@ -55,10 +55,6 @@ class Context:
         self.staged: dict[Any, Any] = {}
 
 
-def _no_body(_operation: object) -> int:
-    return 0
-
-
 def _no_result(_operation: object, _context: Context) -> None:
     return None
 
@@ -86,7 +82,6 @@ class Handler(Generic[Operation, Finding]):
     check: Callable[[Operation, Context], Finding | Refused]
     apply: Callable[[Operation, Finding, Context], OperationResult]
     place: CommandPosition = CommandPosition.ALONE
-    body_size: Callable[[Operation], int] = _no_body  # of the operation's body, after the entry's header
     level: int = 1  # the feature level that introduced the operation
     field_levels: Mapping[str, int] = field(default_factory=dict)  # of fields that came later, by dotted name
     first_result: Callable[[Operation, Context], OperationResult | Refused | None] = _no_result

@@ -21,6 +21,7 @@ class TermsOnly(RaftLog):
         self.stub_term = stub_term
         self.terms = list(terms)
         self.last_index = first + len(terms) - 1
+        self.last_term = self.term_at(self.last_index)
 
     def term_at(self, index: int) -> int | None:
         if index == self.first - 1:

@@ -117,16 +117,14 @@ class AppendRequest:
         return self.topic.settings.key_guards or self._must_decode() or is_restricted_in(caller, self.topic)
 
     def _must_decode(self) -> bool:
-        return self.requires_keys or self._may_be_too_large() or self._lacks_last_timestamp()
-
-    def _may_be_too_large(self) -> bool:
-        limit = self.topic.settings.max_record_bytes
-        return limit > 0 and (self.is_compressed or self.header.body_size > limit)
-
-    def _lacks_last_timestamp(self) -> bool:
-        """Some Kafka clients omit the largest timestamp, which lookups by time need."""
-        header = self.header
+        header, limit = self.header, self.topic.settings.max_record_bytes
+        if self.requires_keys or (limit > 0 and self._may_exceed(limit)):
+            return True
+        # Some Kafka clients omit the largest timestamp, which lookups by time need.
         return header.encoding == ENCODING_KAFKA and header.last_timestamp_ms < header.first_timestamp_ms
+
+    def _may_exceed(self, record_bytes: int) -> bool:
+        return self.is_compressed or self.header.body_size > record_bytes
 
     async def check_contents(
         self, caller: Caller, raft_group: RaftGroup, budget: YieldBudget, request_records: int
@@ -142,7 +140,7 @@ class AppendRequest:
         if not (needs_hashes or self._must_decode()):
             return
         contents = await self._decode(raft_group, budget)
-        if self._may_be_too_large():
+        if settings.max_record_bytes > 0 and self._may_exceed(settings.max_record_bytes):
             await contents.check_record_sizes(settings.max_record_bytes)
         if self.requires_keys or needs_hashes:
             keys = contents.batch.keys(0, header.count) or [None] * header.count

@@ -214,14 +214,11 @@ class ProducerCore:
             self._adopt()
         size = size or buffered_size(self.check_size(value, key, headers), headers)
         stream = self._active.get((topic, partition)) or self._activate(topic, partition)
-        is_full = stream.open is not None and stream.open.size + size > self.options.max_batch_size
-        is_alone = expected_end is not None or delay_ms > 0
-        if is_full or is_alone:
+        batch, is_alone = stream.open, expected_end is not None or delay_ms > 0
+        if batch is None or is_alone or batch.size + size > self.options.max_batch_size:
             stream.close_open()
-        if stream.open is None:
             deadline_s = now_s + self.options.delivery_timeout_ms / 1000
-            stream.open = self._counted(Batch(topic, partition, deadline_s, self._codec))
-        batch = stream.open
+            batch = stream.open = self._counted(Batch(topic, partition, deadline_s, self._codec))
         self.buffered_bytes += size
         position = batch.add(value, key, headers, timestamp_ms, size)
         if is_alone:
