@@ -1438,7 +1438,7 @@ class DescribeGroupRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class DescribeGroupResponse(_message.Message):
-    __slots__ = ("name", "group_id", "settings", "generation", "members", "partitions", "events", "token", "kind", "dead_letters", "given_up")
+    __slots__ = ("name", "group_id", "settings", "generation", "members", "partitions", "events", "token", "kind", "dead_letters", "given_up", "unsubscribed_delayed")
     NAME_FIELD_NUMBER: _ClassVar[int]
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
@@ -1450,6 +1450,7 @@ class DescribeGroupResponse(_message.Message):
     KIND_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     GIVEN_UP_FIELD_NUMBER: _ClassVar[int]
+    UNSUBSCRIBED_DELAYED_FIELD_NUMBER: _ClassVar[int]
     name: str
     group_id: int
     settings: _entry_pb2.GroupSettings
@@ -1461,7 +1462,8 @@ class DescribeGroupResponse(_message.Message):
     kind: _entry_pb2.GroupKind
     dead_letters: str
     given_up: _containers.RepeatedCompositeFieldContainer[GivenUpRecords]
-    def __init__(self, name: _Optional[str] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., generation: _Optional[int] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupHappening, _Mapping]]] = ..., token: _Optional[bytes] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., given_up: _Optional[_Iterable[_Union[GivenUpRecords, _Mapping]]] = ...) -> None: ...
+    unsubscribed_delayed: int
+    def __init__(self, name: _Optional[str] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., generation: _Optional[int] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupHappening, _Mapping]]] = ..., token: _Optional[bytes] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., given_up: _Optional[_Iterable[_Union[GivenUpRecords, _Mapping]]] = ..., unsubscribed_delayed: _Optional[int] = ...) -> None: ...
 
 class GivenUpRecords(_message.Message):
     __slots__ = ("topic", "dead", "expired")

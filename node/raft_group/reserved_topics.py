@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.part import STAMP_BITS
-from quorumlog.node.machine.topics import Topic
-from quorumlog.proto.delays import PARTITIONS, PREFIX, READY
+from quorumlog.node.machine.topics import Topic, Topics
+from quorumlog.proto.delays import PARTITIONS, PREFIX, READY, topic_of
 from quorumlog.proto.identity import AUDIT_TOPIC
 
 
@@ -32,6 +32,18 @@ def visible_lag(group: Group, topic: Topic) -> list[int]:
     """Return a group's lag by partition, without the partitions in which delayed jobs wait."""
     lags = group.lag(topic)
     return lags if queue_id_of(topic) is None else [lags[READY]]
+
+
+def unsubscribed_jobs(group: Group, topics: Topics) -> tuple[int, int]:
+    """Count the ready and the delayed jobs in a queue's delay topic, if no worker has subscribed to it yet.
+
+    Until then the topic is not among the group's, so its lag omits them.
+    """
+    topic = topics.named(topic_of(group.group_id))
+    if topic is None or topic.topic_id in group.topics or queue_id_of(topic) is None:
+        return 0, 0
+    counts = [each.next_offset - each.start_offset for each in topic.partitions]
+    return counts[READY], sum(counts) - counts[READY]
 
 
 def is_user_topic(topic: Topic | None) -> bool:

@@ -56,6 +56,19 @@ async def test_a_queue_shows_its_pause_and_settings_but_not_its_delay_topic(node
 
 
 @pytest.mark.integration
+async def test_a_queue_without_a_worker_shows_its_delayed_jobs_and_no_count_of_ready_ones(node, cli):
+    async with AsyncClient(node.address) as client:
+        await client.create_topic("mails")
+        queue = client.queue("mails", group="mailer")
+        await queue.send(b"later", delay="1h")
+        await queue.send(b"now")
+        assert "open: unknown, delayed: 1," in await cli("group describe mailer")
+        async with queue:
+            await anext(aiter(queue))
+    assert "open: 1, delayed: 1," in await cli("group describe mailer")
+
+
+@pytest.mark.integration
 async def test_errors_name_the_option_of_the_running_command(node, cli):
     async with AsyncClient(node.address) as client:
         await client.create_topic("mails")

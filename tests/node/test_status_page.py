@@ -188,7 +188,7 @@ async def test_a_paused_queue_without_a_worker(visit: Visit, pair: tuple[LocalNo
         await client.pause_group("mailer", reason="maintenance")
         described = await client.describe_group("mailer")
     assert described.queue is not None
-    assert described.partitions == ()
+    assert (described.queue.delayed, described.partitions) == (1, ())
     tab = await visit(leader, "#group=mailer")
     await tab.shows("This queue is paused: maintenance", "Delayed\n1", "Ready\nunknown", "Kind\nqueue")
     await tab.is_sound("queue")

@@ -64,7 +64,7 @@ class WireContext:
 
 
 class FakeWire:
-    """See the module. It is the office of its connections."""
+    """A fast wire listener for a fake node."""
 
     def __init__(self, node: FakeNode, *servicers: object) -> None:
         self.address = ""
@@ -95,13 +95,13 @@ class FakeWire:
         for connection in list(self._connections):
             connection.transport.abort()
 
-    # Office
+    # What a connection needs from its listener.
 
-    def enter(self, connection: NodeConnection) -> bool:
+    def register(self, connection: NodeConnection) -> bool:
         self._connections.add(connection)
         return True
 
-    def leave(self, connection: NodeConnection) -> None:
+    def unregister(self, connection: NodeConnection) -> None:
         self._connections.discard(connection)
 
     def admit_call(self) -> None:

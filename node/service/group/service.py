@@ -15,7 +15,7 @@ from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_all, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import queue_id_of, visible_lag
+from quorumlog.node.raft_group.reserved_topics import queue_id_of, unsubscribed_jobs, visible_lag
 from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
@@ -135,6 +135,7 @@ class GroupService:
             token=token_at(self._machine, self._machine.applied_index),
             kind=group.kind,
             dead_letters=self._name_of(group.settings.dead_letters),
+            unsubscribed_delayed=unsubscribed_jobs(group, self._machine.topics)[1],
         )
         for topic_id, ownership in group.topics.items():
             if ownership.dead or ownership.expired:

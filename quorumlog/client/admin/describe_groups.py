@@ -184,6 +184,7 @@ def kind_of(kind: int) -> GroupKind:
 
 def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:
     settings = message.settings
+    lanes = [each for each in message.partitions if _is_lane(each.topic, each.partition)]
     return QueueSettings(
         max_attempts=settings.max_attempts or MAX_ATTEMPTS,
         dead_letters=message.dead_letters,
@@ -194,9 +195,7 @@ def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:
         weights=dict(settings.weights),
         paused_for_ms=None if settings.paused_for_ms == FOR_EVER_MS else settings.paused_for_ms,
         pause_reason=settings.pause_reason,
-        delayed=sum(
-            _partition_of(each).lag for each in message.partitions if _is_lane(each.topic, each.partition)
-        ),
+        delayed=message.unsubscribed_delayed + sum(_partition_of(each).lag for each in lanes),
         dead=sum(each.dead for each in message.given_up),
         expired=sum(each.expired for each in message.given_up),
     )

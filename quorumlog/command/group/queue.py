@@ -149,9 +149,9 @@ def describe_queue(group: Group) -> None:
     ]
     print_table(["TOPIC", "PARTITION", "OFFSET", "END", "OPEN", "FAILED", "STUCK"], rows)
     totals = f"delayed: {queue.delayed}, dead letters: {queue.dead}, expired: {queue.expired}"
-    print_info(f"open: {group.lag}, {totals}")
+    print_info(f"open: {group.lag if rows else 'unknown'}, {totals}")
     if not rows:
-        print_info("no worker has subscribed to a topic yet, so ready and delayed jobs are not counted")
+        print_info("no worker has joined yet: the first one decides which topics the queue reads, and from where")
     if not queue.dead_letters:
         print_info("no dead-letter topic: failed jobs are retried indefinitely")
     if queue.paused_for_ms != 0:

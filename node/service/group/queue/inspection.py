@@ -9,6 +9,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.reserved_topics import unsubscribed_jobs
 from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.authorization import sees_topic
@@ -17,7 +18,6 @@ from quorumlog.node.service.group.queue.dispatcher import Dispatcher
 from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.delays import READY, topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
@@ -65,7 +65,8 @@ class QueueInspection:
         if found is None:
             return None
         dispatcher, now_s = found
-        ready = delayed = in_flight = 0
+        ready, delayed = unsubscribed_jobs(group, self._machine.topics)
+        in_flight = 0
         for place, partition in dispatcher.partitions.items():
             topic = self._machine.topics.with_id(place[0])
             end = topic.partitions[place[1]].next_offset if topic is not None else 0
@@ -75,10 +76,6 @@ class QueueInspection:
             else:  # a lane of jobs that were sent with a delay
                 delayed += max(0, end - partition.first_new)
             in_flight += len(partition.in_flight)
-        delays = self._machine.topics.named(topic_of(group.group_id))
-        if delays is not None and delays.topic_id not in group.topics:  # no worker has joined since
-            counts = [each.next_offset - each.start_offset for each in delays.partitions]
-            ready, delayed = ready + counts[READY], delayed + sum(counts) - counts[READY]
         return QueueTotals(ready, delayed, in_flight)
 
     async def _described(
