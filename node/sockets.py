@@ -93,12 +93,10 @@ class TcpListener(Generic[_C]):
         return True
 
     def unregister(self, connection: _C) -> None:
-        """Unregister a closed connection."""
         self._connections.pop(connection, None)
         self._unauthenticated.pop(connection, None)
 
     def mark_authenticated(self, connection: _C) -> None:
-        """Record that a connection has authenticated."""
         self._unauthenticated.pop(connection, None)
 
     def end_call(self) -> None:

@@ -88,7 +88,6 @@ class Report:
     notes: list[str] = field(default_factory=list)  # normal after a crash, or repaired at the next start
 
     def add_finding(self, error: Corrupt) -> None:
-        """Add a finding."""
         self.findings.append(Finding(error.file, error.position, error.entry, error.reason))
 
 
@@ -183,7 +182,7 @@ class Verifier:
         for base, after in pairwise(bases):
             if base in listing.offset_indexes:
                 self._passes(check_offset_index(self._source(base, "view"), base, after))
-        replay = _Replay(self.report, self._directory, listing, bases, intact)
+        replay = _Replay(self.report, self._directory, bases, intact)
         replay.run()
         self._check_archive(SegmentDirectory(self._files, group / "archive"), replay.archived())
 
@@ -295,16 +294,10 @@ class _Replay:
     """
 
     def __init__(
-        self,
-        report: Report,
-        directory: SegmentDirectory,
-        listing: Listing,
-        bases: list[int],
-        intact: set[int],
+        self, report: Report, directory: SegmentDirectory, bases: list[int], intact: set[int]
     ) -> None:
         self._report = report
         self._directory = directory
-        self._listing = listing
         self._bases = bases
         self._whole = intact
         self._machine: LogMachine | None = None

@@ -143,8 +143,7 @@ def _compact(
     kept = [(file.sum, file.size) for file, groups in files if groups.isdisjoint(chosen)]
     pending = tuple(each for each in progress.pending if each // progress.group_size not in chosen)
     return current._replace(
-        # New files come first: a retained file may repeat the end offsets of their partitions, and hide
-        # records.
+        # New files come first: a retained file may repeat their end offsets, and so hide records.
         parts=[*pieces, *kept],
         next_base=current.next_base if pending else max(current.next_base, progress.next_base),
         redacted_through=topic.hidden.raft_index if topic.hidden and not kept else current.redacted_through,

@@ -102,8 +102,7 @@ class Facts:
     files: Mapping[int, File] = field(default_factory=dict)  # by checksum, without corrupt files
     oldest_segments: Sequence[Segment] = ()  # the oldest segments, from `log_start` on
     usage: Sequence[Usage] = ()  # all sealed segments, from `log_start` on
-    # The size of indexes and snapshots, by segment and in total. Set only if the log's size limit counts
-    # them.
+    # Bytes of indexes and snapshots, by segment and in total, if the log's size limit counts them.
     overhead: Mapping[int, int] = field(default_factory=dict)
     overhead_bytes: int = 0
     purges: Sequence[int] = ()  # redactions and deletions: the log must start after these entries

@@ -167,10 +167,7 @@ def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File])
 
 
 def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_eager: bool) -> int:
-    """Return how many of the last files to merge with `size` new bytes.
-
-    Compacted files end within `clean`.
-    """
+    """Return how many last files to merge with `size` new bytes. Compacted files end within `clean`."""
     merged = largest = 0
     for number, file in enumerate(reversed(kept), start=1):
         if _covers(clean, file.ends) or file.size >= SMALL_BYTES:
@@ -218,8 +215,7 @@ def _is_unclean(topic: TopicFacts, archived: ArchivedTopic, begins: Sequence[int
         return True
     for partition, offsets in hidden.offsets.items():
         if partition < len(ends) and ends[partition]:
-            # Redacting a trimmed record also erases the trimmed records before it, because its key is
-            # unknown.
+            # Redacting a trimmed record also erases the trimmed ones before it: its key is unknown.
             end = max(ends[partition], topic.starts[partition])
             if bisect_left(offsets, begins[partition]) < bisect_left(offsets, end):
                 return True

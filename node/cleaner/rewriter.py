@@ -90,17 +90,11 @@ class Rewriter:
 
     @property
     def _can_abandon(self) -> bool:
-        """Return whether abandoning is safe.
-
-        Below level 3 it would end the undo and reset the tombstones' age.
-        """
+        """Whether abandoning is safe. Below level 3 it ends the undo and resets the tombstones' age."""
         return self._machine.feature_level >= 3
 
     async def rewrite(self, rewrites: Sequence[Rewrite], keep_free_bytes: int = 0) -> dict[int, str]:
-        """Execute rewrites, and return the failures by topic id.
-
-        Raises StorageError, OSError, raft.errors.
-        """
+        """Execute rewrites; return failures by topic id. Raises StorageError, OSError, raft.errors."""
         orders: list[list[RewriteRequest]] = []
         for rewrite in rewrites:
             orders.append([order async for order in self._orders(rewrite, keep_free_bytes)])
@@ -173,10 +167,7 @@ class Rewriter:
         return ends
 
     def _problem(self, outcomes: Iterable[Outcome]) -> str:
-        """Describe a failure.
-
-        If a source file is corrupt, request its repair: a scrub may take days to find it.
-        """
+        """Describe a failure, and report a corrupt source file, which a scrub may take days to find."""
         error = next(each for each in outcomes if not isinstance(each, RewriteResult))
         if isinstance(error, Corrupt) and (file := SealedFile.named(error.file)) is not None:
             if not self._log.has_file(file):  # retention has dropped it meanwhile
@@ -185,10 +176,7 @@ class Rewriter:
         return str(error)
 
     async def _copy_to_majority(self, written: list[_Written]) -> list[_Written]:
-        """Copy the new files to a majority, and return the rewrites that succeeded.
-
-        A retry offers the same files.
-        """
+        """Copy the new files to a majority, with retries. Return the rewrites that are still wanted."""
         try:
             for attempt in count(1):
                 written = [each for each in written if self._is_wanted(each[0])]

@@ -61,10 +61,8 @@ class Survey:
         # The rewinds that the cached times reflect.
         self._rewinds = tuple(self._machine.clock_changes.rewinds)
         self._segments: dict[int, Segment] = {}  # the oldest segments at the last survey, by base
-        self._last_oldest: tuple[Sequence[int], list[Segment]] = (
-            (),
-            [],
-        )  # the last complete result, and the segment bases that it covers
+        # The last complete result, and the segment bases that it covers.
+        self._last_oldest: tuple[Sequence[int], list[Segment]] = ((), [])
         self._oldest_topics: set[int] = set()
         self._usage: dict[int, Usage] = {}  # by base
         self._usage_base = 0  # the next segment to refresh
@@ -78,7 +76,6 @@ class Survey:
         self._backlogs: dict[int, tuple[object, Backlog]] = {}
 
     async def collect(self, limits: RetentionLimits) -> Facts:
-        """Collect and return the current facts."""
         machine, log, now_ms = self._machine, self._log, self._consensus.retention_time_ms
         self.problems = []
         if self._rewinds != (rewinds := tuple(machine.clock_changes.rewinds)):
@@ -147,9 +144,8 @@ class Survey:
                 break
             has_snapshot = self._log.has_snapshot(next_base)
             if segment.is_boundary and not has_snapshot:
-                self._log.report_missing_snapshot(
-                    next_base
-                )  # possibly no peer has it, so accept the next snapshot too
+                # Possibly no peer has it, so accept the next snapshot too.
+                self._log.report_missing_snapshot(next_base)
                 is_complete = False
             oldest_segments.append(segment._replace(is_boundary=has_snapshot))
             self._segments[base] = segment

@@ -48,15 +48,12 @@ class Grant:
     source: str = ""  # where it is defined, for display
 
     def covers(self, topic: str) -> bool:
-        """Return whether the grant covers this topic."""
         return self.topics is None or self.topics.fullmatch(topic) is not None
 
     def covers_group(self, group: str) -> bool:
-        """Return whether the grant covers this consumer group."""
         return self.topics is None if self.groups is None else self.groups.fullmatch(group) is not None
 
     def covers_producer(self, name: str) -> bool:
-        """Return whether the grant covers this producer name."""
         return self.topics is None if self.producers is None else self.producers.fullmatch(name) is not None
 
 
@@ -93,7 +90,6 @@ class GrantTable:
     _known: dict[str, Sequence[Grant]] = field(default_factory=dict)
 
     def of(self, client: str) -> Sequence[Grant]:
-        """Return the grants of a client."""
         found = self._known.get(client)
         if found is None:
             if len(self._known) >= _KNOWN_MAX:

@@ -58,10 +58,7 @@ _Value = TypeVar("_Value")
 
 
 class ConfigError(ValueError):
-    """The configuration is invalid.
-
-    It names the `source` (file, variable or flag), the `key` and the problem.
-    """
+    """An invalid setting, with its `source` (file, variable or flag), its `key` and the problem."""
 
     def __init__(self, source: str, key: str, problem: str) -> None:
         super().__init__(f"{source}: {key}: {problem}" if key else f"{source}: {problem}")
@@ -421,8 +418,7 @@ class _Builder:
                 raise self._wrong(f"{section}.advertised", f"{section}.listen to be set as well")
             return None
         if listen.is_wildcard and self._optional(f"{section}.advertised", Address) is None:
-            # A client that reaches the client port probably reaches this one too, and can fall back if it
-            # cannot.
+            # A client that reaches the client port probably reaches this one, or else falls back.
             return Endpoint(listen, Address(client_advertised.host, listen.port))
         return Endpoint(listen, self._advertised(section, listen))
 

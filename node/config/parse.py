@@ -43,10 +43,7 @@ class BadValue(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """A host and a TCP port, written `host:port` with an IPv6 host in brackets.
-
-    Port 0 means any free port.
-    """
+    """A TCP address: `host:port`, with an IPv6 host in brackets. Port 0 means any free port."""
 
     host: str
     port: int
@@ -62,7 +59,6 @@ class Address:
 
     @property
     def is_loopback(self) -> bool:
-        """Whether it is a loopback address."""
         try:
             return ip_address(self.host).is_loopback
         except ValueError:

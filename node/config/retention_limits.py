@@ -15,8 +15,7 @@ class RetentionLimits:
 
     size_bytes: int | None = None  # the size of the newest log files to retain
     age_s: float | None = None
-    # The newest bytes of the log are retained for nodes that were offline, even if all their records are
-    # deleted.
+    # The newest bytes are retained for nodes that were offline, even if all their records are deleted.
     replay_bytes: int = REPLAY_BYTES
     reclaim_within_s: float = DAY_S  # the delay before erasing a deleted topic's bytes begins
     # How long a compaction can be undone; the removed records stay on disk until then.

@@ -41,8 +41,7 @@ _STREAMS_PER_CONNECTION = 1024
 _BUFFERED_BYTES = 16 * 1024
 # Timeout of the TLS and HTTP/2 handshakes, so that a stalled client cannot hold a connection.
 _HANDSHAKE_MS = 5_000
-# After this age, new calls use a new connection, whose certificate is checked again. Calls in flight
-# continue.
+# After this age, new calls use a new connection, so the certificate is checked again. Old calls continue.
 _CONNECTION_AGE_MS = 3_600_000
 # Keeps an unread stream's flow control window at 64 KiB. gRPC would otherwise grow it to megabytes.
 _UNAUTHENTICATED_OPTIONS = (("grpc.http2.bdp_probe", 0),)
@@ -176,11 +175,7 @@ class GrpcListener:
     """Serves the services and the health check on the client port."""
 
     def __init__(
-        self,
-        port: ClientPort,
-        runner: CallRunner,
-        raft_group: RaftGroup,
-        budget: ResponseBudget,
+        self, port: ClientPort, runner: CallRunner, raft_group: RaftGroup, budget: ResponseBudget
     ) -> None:
         self.server = port.server
         self.budget = budget

@@ -133,7 +133,6 @@ class PageFiles:
 
     @property
     def handlers(self) -> Mapping[str, Handler]:
-        """The handlers by path."""
         return {"/": self._file, "/page/{file}": self._file}
 
     async def _file(self, request: Request, viewer: Caller) -> Response:

@@ -46,10 +46,7 @@ class GroupViews:
 
     @property
     def handlers(self) -> Mapping[str, Handler]:
-        """The handlers by path.
-
-        A group's name is a query parameter, because it may be `..` or contain `/`.
-        """
+        """The handlers by path. A group's name is a query parameter, since it may be `..` or have `/`."""
         return {"/groups": self._groups, "/group": self._group}
 
     async def _groups(self, request: Request, viewer: Caller) -> Response:
@@ -108,10 +105,7 @@ class GroupViews:
         return JSONResponse(summary | details)
 
     async def _describe(self, name: str, topic: str, viewer: Caller) -> service_pb2.DescribeGroupResponse:
-        """Describe a group with the partitions of at most one topic.
-
-        All topics would block the event loop.
-        """
+        """Describe a group with the partitions of at most one topic, so as not to block the event loop."""
         request = service_pb2.DescribeGroupRequest(group=name, topics=[topic])
         raw = await self._service.describe(request.SerializeToString(), HttpCall(viewer))
         return service_pb2.DescribeGroupResponse.FromString(raw)

@@ -87,6 +87,5 @@ class HttpListener:
         self._history.stop()
 
     async def stop(self, grace_s: float) -> None:
-        """Stop responding."""
         await self._server.stop(min(grace_s, _GRACE_S))
         self._sizes.stop()

@@ -33,7 +33,6 @@ class Probes:
 
     @property
     def handlers(self) -> Mapping[str, Handler]:
-        """The handlers by path."""
         return {
             "/livez": self._livez,
             "/healthz": self._livez,

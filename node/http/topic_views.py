@@ -116,7 +116,6 @@ class TopicViews:
 
     @property
     def handlers(self) -> Mapping[str, Handler]:
-        """The handlers by path."""
         return {
             "/topics": self._topics,
             "/topics/{topic}": self._topic,

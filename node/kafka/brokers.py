@@ -48,10 +48,7 @@ class ClusterView(NamedTuple):
 
 
 class Brokers:
-    """Builds broker metadata.
-
-    If nodes have several listeners, a client gets those with its listener's index.
-    """
+    """Builds broker metadata, with the addresses that match the listener that a client connected to."""
 
     def __init__(
         self, raft_group: RaftGroup, config: KafkaConfig, unready_peers: Callable[[], Awaitable[set[str]]]
@@ -152,7 +149,6 @@ class Brokers:
         self._unready = await self._unready_peers()
 
     def topic_with_id(self, given: bytes) -> Topic | None:
-        """Return the topic with this Kafka topic id, or None."""
         created_ms, number = _TOPIC_ID.unpack(given)
         topic = self._raft_group.machine.topics.with_id(number)
         return topic if topic is not None and topic.created_ms == created_ms else None

@@ -96,10 +96,7 @@ class Client(Protocol):
 
 
 class IdleRequest(Protocol):
-    """A long poll that returned nothing.
-
-    While nothing changes, identical requests need no parsing or task.
-    """
+    """An empty long poll. While nothing changes, an identical request needs no parsing and no task."""
 
     response: list[bytes]
 

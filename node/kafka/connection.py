@@ -208,8 +208,7 @@ class KafkaConnection(asyncio.Protocol):
             self._end()
         if self.transport.is_closing():
             return
-        # Keep reading while the backlog is small, because only a read detects that the client has
-        # disconnected.
+        # Keep reading while the backlog is small: only a read detects that the client has disconnected.
         if (pauses := waits and len(self._buffer) > SMALL_BYTES) != self._is_paused:
             self._is_paused = pauses
             (self.transport.pause_reading if pauses else self.transport.resume_reading)()

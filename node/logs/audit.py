@@ -57,5 +57,4 @@ class _PrivateFiles(RotatingFileHandler):
 
 class _JsonLines(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        """Format an event as a JSON line."""
         return json.dumps(fields_of(record), default=str)

@@ -80,7 +80,6 @@ class _Text(logging.Formatter):
         return super().formatMessage(record) + ids
 
     def format(self, record: logging.LogRecord) -> str:
-        """Format a record as text."""
         repeats = getattr(record, "repeats", 0)
         return super().format(record) + (
             f" (repeated {'once' if repeats == 1 else f'{repeats} times'})" if repeats else ""
@@ -95,7 +94,6 @@ class _Json(logging.Formatter):
         self._node_id = node_id
 
     def format(self, record: logging.LogRecord) -> str:
-        """Format a record as JSON."""
         fields: dict[str, object] = {
             "time": event_time(record),
             "level": record.levelname.lower(),

@@ -58,10 +58,7 @@ class Request:
 
     @property
     def is_running(self) -> bool:
-        """Whether the current task is the call's own.
-
-        Timers and tasks inherit its context, and may outlive it.
-        """
+        """Whether the call's own task is running. Other tasks inherit its context, and may outlive it."""
         try:
             task = asyncio.current_task()
         except RuntimeError:  # another thread

@@ -34,7 +34,6 @@ class SnapshotCapture:
 
     @property
     def is_encoded(self) -> bool:
-        """Whether the snapshot has been encoded."""
         return isinstance(self._content, bytes)
 
     def to_bytes(self) -> bytes:
@@ -84,7 +83,6 @@ class SnapshotInterval:
 
     @property
     def newest_bytes(self) -> int:
-        """The size of the newest snapshot."""
         return self._newest if isinstance(self._newest, int) else len(self._newest.to_bytes())
 
     def made(self, capture: SnapshotCapture) -> None:

@@ -143,7 +143,6 @@ class FrozenTopic(NamedTuple):
 
 
 def unknown_id(topic_id: int) -> Refused:
-    """Return the refusal for an unknown topic id."""
     return Refused(Reason.UNKNOWN_TOPIC, f"topic id {topic_id} does not exist; it may have been deleted")
 
 
@@ -200,7 +199,6 @@ class Topics(Part):
         return self._by_id.get(topic_id)
 
     def named(self, name: str) -> Topic | None:
-        """Return the topic of that name, or None."""
         return self._by_name.get(name)
 
     def created_after(self, topic_id: int) -> Iterator[Topic]:
@@ -233,7 +231,6 @@ class Topics(Part):
 
     @property
     def partition_count(self) -> int:
-        """The number of partitions of all topics."""
         return self._partition_count
 
     def why_full(self, partitions: int) -> Refused | None:
@@ -248,7 +245,6 @@ class Topics(Part):
         return self._add(Topic(topic_id, name, created_ms, [Partition(0, 0) for _ in range(partitions)]))
 
     def add_partitions(self, topic: Topic, count: int) -> None:
-        """Add that many empty partitions to a topic."""
         topic.partitions += [Partition(0, 0) for _ in range(count)]
         self._partition_count += count
 

@@ -158,9 +158,7 @@ class Metrics:
             [({"stage": stage}, each) for stage, each in counted.stages.items()],
         )
         yield counter(
-            "snapshots_sent",
-            "Snapshot transfers to peers that were started.",
-            [({}, counted.snapshots_sent)],
+            "snapshots_sent", "Snapshot transfers to peers that were started.", [({}, counted.snapshots_sent)]
         )
         yield counter(
             "snapshots_installed", "Snapshots installed from a leader.", [({}, counted.snapshots_installed)]
@@ -216,9 +214,7 @@ class Metrics:
             [({"method": method, "code": code}, each) for (method, code), each in calls.durations.items()],
         )
         yield gauge(
-            "streams",
-            "Open streams.",
-            [({"method": method}, n) for method, n in calls.open_streams.items()],
+            "streams", "Open streams.", [({"method": method}, n) for method, n in calls.open_streams.items()]
         )
         yield counter(
             "streams_ended",
@@ -266,9 +262,7 @@ class Metrics:
             for number, each in enumerate(topic.partitions)
         ]
         yield gauge(
-            "log_start_offset",
-            "Earliest readable offset.",
-            [(at, each.start_offset) for at, each in places],
+            "log_start_offset", "Earliest readable offset.", [(at, each.start_offset) for at, each in places]
         )
         yield gauge(
             "log_end_offset",

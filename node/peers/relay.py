@@ -133,9 +133,8 @@ class _Relay:
     async def _send(self) -> None:
         try:
             await self._pass_on()
-            await (
-                self._leader.done_writing()
-            )  # the leader responds to the last requests and ends, and so does run()
+            # The leader responds to the last requests and ends, and so does run().
+            await self._leader.done_writing()
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
             return  # the leader ended the stream; reading from it reports why
 
@@ -157,10 +156,7 @@ class _Relay:
             return None
 
     def _translate_error(self, refusal: Refusal) -> Exception:
-        """Translate a stream error for the caller.
-
-        If every request has its response, no outcome is unknown.
-        """
+        """Translate a stream error. If every request has its response, no outcome is unknown."""
         if refusal.refused.reason is not Reason.OUTCOME_UNKNOWN or self._sent != self._answered:
             return refusal
         if self._is_stopped:

@@ -33,8 +33,7 @@ from quorumlog.raft.base.status import Role
 _FORWARDING_BYTES = 64 * 1024 * 1024
 # The pause between attempts if no leader change is seen here: the other node may learn of it first.
 _PAUSE_S = 0.02
-# After this timeout the router looks up the leader again, in case it has died. Connecting continues
-# meanwhile.
+# After this timeout the router looks up the leader again, in case it died. Connecting continues.
 _CONNECT_S = 0.1
 # Certainly not applied, and a retry, perhaps on another node, may succeed within the deadline.
 _TRY_AGAIN = frozenset((Reason.NOT_LEADER, Reason.NO_LEADER, Reason.DROPPED, Reason.SHUTTING_DOWN))
@@ -109,10 +108,7 @@ class Router:
         return True
 
     async def _leader_channel(self, call: Call, timeout_s: float) -> ChannelLease | None:
-        """Lease a connected channel to the leader for relaying a stream.
-
-        Return None if this node is the leader.
-        """
+        """Lease a connected channel to the leader, or return None if this node is the leader."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + min(timeout_s, self._leader_wait_s)
         while True:

@@ -33,7 +33,6 @@ class BackupLeases:
 
     @property
     def is_held(self) -> bool:
-        """Whether a backup holds a lease now."""
         return any(expiry_s > self._now_s() for expiry_s in self._expiry_s.values())
 
     @property
@@ -43,10 +42,7 @@ class BackupLeases:
         return ["a backup has postponed retention and compaction for over an hour"] if is_long else []
 
     def renew(self, lease_id: int, *, has_progressed: bool = False) -> bool:
-        """Acquire or renew a lease.
-
-        Return False if the cleaner has waited too long, or there are too many leases.
-        """
+        """Acquire or renew a lease. Return False if the cleaner has waited too long or too many exist."""
         now_s = self._now_s()
         for expired in [each for each, expiry_s in self._expiry_s.items() if expiry_s <= now_s]:
             self.release(expired)

@@ -107,10 +107,7 @@ class Lookups:
         return measure
 
     async def size(self, place: TopicPartition) -> int:
-        """Return a partition's retained bytes on this node, without opening a file.
-
-        Raises Corrupt, NotHere.
-        """
+        """Return a partition's retained bytes, without opening a file. Raises Corrupt, NotHere."""
         await yield_now()
         offset_indexes = self._offset_indexes
         return await self._reader.look_up(

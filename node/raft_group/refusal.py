@@ -21,5 +21,4 @@ class Refusal(Exception):
 
 
 def shutting_down() -> Refusal:
-    """Return the refusal of a node that is shutting down."""
     return Refusal(Reason.SHUTTING_DOWN, "this node is shutting down; retry on another node")

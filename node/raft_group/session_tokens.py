@@ -18,7 +18,6 @@ TOKENS_MAX: Final = 16
 
 
 def token_at(machine: LogMachine, raft_index: int) -> Token:
-    """Return the token of the entry at `raft_index`."""
     return Token(_token_head(machine.birth_id) + varint(raft_index))
 
 

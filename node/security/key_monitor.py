@@ -34,13 +34,11 @@ class KeyMonitor:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Start watching."""
         self._tasks.append(asyncio.create_task(self._watch_cluster()))
         if self._source is not None:
             self._tasks.append(asyncio.create_task(self._watch_source(self._source)))
 
     def stop(self) -> None:
-        """Stop watching."""
         while self._tasks:
             self._tasks.pop().cancel()
 

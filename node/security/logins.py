@@ -179,10 +179,7 @@ class Logins:
         return user is not None and user.version == principal.identity.user_version
 
     def _begin(self, authorization: str, peer: str) -> asyncio.Task[Principal | None]:
-        """Count an attempt.
-
-        Only those within the limits are audited, so that clients cannot flood the audit log.
-        """
+        """Count an attempt. Rate-limited ones are not audited, so clients cannot flood the audit log."""
         credentials = credentials_in(authorization)
         if credentials is None:
             if self._attempts.begin(peer, "", self._clock()):

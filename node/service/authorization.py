@@ -60,9 +60,7 @@ def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | Non
 
 
 async def require_job_topics(
-    caller: Caller,
-    batches: Iterable[EncodedBatch],
-    budget: YieldBudget | None = None,
+    caller: Caller, batches: Iterable[EncodedBatch], budget: YieldBudget | None = None
 ) -> None:
     """Raise Refusal unless the caller may access the topics that these delayed jobs were sent to.
 
@@ -145,10 +143,7 @@ def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
 
 @contextmanager
 def hiding_names(asked_for: str) -> Iterator[None]:
-    """Remove names from a denial if the request has only ids.
-
-    Otherwise enumerating ids would reveal all names.
-    """
+    """Remove names from a denial of a request by id, so that enumerating ids reveals no names."""
     try:
         yield
     except Refusal as refusal:

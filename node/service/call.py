@@ -147,10 +147,7 @@ class StreamCall(Call, Protocol):
         """Send a response, and wait for buffer space for the next. Raises Refusal (SLOW_READER)."""
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """Pass arriving requests directly to `take`, which returns True to consume one.
-
-        Transports may ignore it.
-        """
+        """Pass arriving requests to `take`, which returns True to consume one. Transports may ignore it."""
 
     def try_write(self, message: bytes) -> bool:
         """Send a response if that neither blocks nor raises. Return False if `write` is needed instead."""

@@ -46,10 +46,7 @@ class ClockMonitor:
         self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
 
     async def _watch(self, offset_ms: float) -> None:
-        """Check the clock periodically.
-
-        `offset_ms` is log time minus monotonic time under the previous leader.
-        """
+        """Check the clock periodically. `offset_ms` is the last leader's log time minus monotonic time."""
         while True:
             if now_ms := self._consensus.cluster_time_ms:
                 ahead_ms = self._machine.time_ms - now_ms

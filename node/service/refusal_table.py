@@ -44,10 +44,7 @@ _REASONS: Final[tuple[tuple[type[Exception], Reason], ...]] = (
 
 
 def refused_for(error: Exception) -> Refused:
-    """Return the refusal for an exception.
-
-    An unlisted exception is a bug: it is logged and becomes INTERNAL.
-    """
+    """Return the refusal for an exception. An unlisted one is a bug: it is logged, and is INTERNAL."""
     if isinstance(error, Refusal):
         return error.refused
     if isinstance(error, raft_errors.NotLeader):

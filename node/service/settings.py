@@ -160,10 +160,7 @@ class SettingsService:
         raise Refusal(Reason.BAD_REQUEST, problem)
 
     def _limit(self, key: str, value: str) -> int | None:
-        """Parse a limit into bytes or milliseconds; None means the nodes' own configuration.
-
-        Raises BadValue.
-        """
+        """Parse a limit into bytes or ms; None means each node's own configuration. Raises BadValue."""
         if value == DEFAULT:
             return None
         if value == NONE and key in _RETENTION:

@@ -52,11 +52,9 @@ class History:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Start sampling."""
         self._task = asyncio.ensure_future(self._run())
 
     def stop(self) -> None:
-        """Stop sampling."""
         if self._task is not None:
             self._task.cancel()
 
@@ -74,7 +72,6 @@ class History:
         self._by_group.add(self._lags)
 
     def rates(self, topic_id: int) -> Rates:
-        """Return a topic's latest rates."""
         return self._topics.rates.get(topic_id, ZERO_RATES)
 
     def of_node(self, *, with_traffic: bool) -> dict[str, Any]:
@@ -82,11 +79,9 @@ class History:
         return self._dated(self._node.series.columns() | (self._traffic.columns() if with_traffic else {}))
 
     def of_topic(self, topic_id: int) -> dict[str, Any]:
-        """Return a topic's series."""
         return self._dated(self._by_topic.watch(topic_id))
 
     def of_group(self, group_id: int) -> dict[str, Any]:
-        """Return a group's series."""
         if group_id not in self._by_group.ids:
             self._counted_index = -1  # the last count may have skipped it
         return self._dated(self._by_group.watch(group_id))

@@ -119,7 +119,6 @@ class PeerSampler:
         self._last: Mapping[str, service_pb2.Figures] = {}  # by node id
 
     async def sample(self) -> None:
-        """Poll the peers."""
         before, self._last = self._last, await self._ask()
         for node_id in before.keys() & self._last.keys():
             old, new = before[node_id], self._last[node_id]

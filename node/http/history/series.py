@@ -22,7 +22,6 @@ class Series:
         self.quiet = 0  # how many of the newest points are all zero
 
     def add(self, values: Sequence[float]) -> None:
-        """Add a value to each column."""
         self.quiet = 0 if any(values) else self.quiet + 1
         for column, value in zip(self._columns.values(), values, strict=True):
             column.append(value)
@@ -49,7 +48,6 @@ class SeriesSet:
 
     @property
     def ids(self) -> list[int]:
-        """The ids that have a series."""
         return list(self._series)
 
     def add(self, values: Mapping[int, Sequence[float]]) -> None:

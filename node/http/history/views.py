@@ -24,7 +24,6 @@ class HistoryViews:
 
     @property
     def handlers(self) -> Mapping[str, Handler]:
-        """The handlers by path."""
         return {"/history": self._series, "/events": self._events, "/whoami": self._whoami}
 
     async def _series(self, request: Request, viewer: Caller) -> Response:

@@ -45,7 +45,6 @@ class RecordViews:
 
     @property
     def handlers(self) -> Mapping[str, Handler]:
-        """The handlers by path."""
         return {
             "/topics/{topic}/records": self._search,
             "/topics/{topic}/records/{partition}/{offset}": self._record,
@@ -125,10 +124,7 @@ class RecordViews:
     async def _positions(
         self, request: Request, viewer: Caller, places: Sequence[TopicPartition], backwards: bool
     ) -> list[int]:
-        """Return the start position in each partition.
-
-        A given offset or time is inclusive in both directions.
-        """
+        """Return each partition's start position. A given offset or time is inclusive in both directions."""
         topic = places[0].topic
         if (cursor := request.query_params.get("cursor")) is not None:
             topic_id, *positions = (query.as_number("cursor", each) for each in cursor.split("."))

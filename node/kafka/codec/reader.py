@@ -58,7 +58,6 @@ class Cursor:
         raise BadRequest("a varint exceeds 32 bits")
 
     def string(self, is_flexible: bool, is_nullable: bool = True) -> str | None:
-        """Read a string."""
         size = self.varint() - 1 if is_flexible else self.unpack(_INT16)[0]
         if size < 0:
             return None if is_nullable else ""
@@ -75,7 +74,6 @@ class Cursor:
         return memoryview(self.data)[self._skip(size) : self.at]
 
     def array(self, is_flexible: bool, is_nullable: bool, read: _Read) -> list[Any] | None:
-        """Read an array of items."""
         count = self._length(is_flexible)
         if count < 0:
             return None if is_nullable else []

@@ -48,10 +48,7 @@ async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
-    """Return the group manager.
-
-    Raises unless the caller may use the group and this node is the coordinator.
-    """
+    """Return the group manager. Raises if the caller lacks access or this node is not the coordinator."""
     call.caller.require_group(name)
     manager, consensus = call.context.services.classic, call.context.raft_group.consensus
     if not manager.is_ready and consensus.leader_id == consensus.node_id:
@@ -131,8 +128,7 @@ async def _join(call: KafkaCall, request: Fields) -> Fields:
     joined: JoinResult = await waiter.outcome()
     if was_evicted(call, name):
         call.client.evicted = "", -math.inf
-    # Before version 9, naming another leader is the only way to stop a rejoining static leader from
-    # assigning.
+    # Before version 9, only naming another leader stops a rejoining static leader from assigning.
     hides_lead = joined.keeps_assignment and joined.members and call.version < 9
     members = [] if hides_lead else joined.members
     return {

@@ -1,4 +1,1 @@
-"""The state of archive files and redactions.
-
-Redactions depends on Archives, which depends on Topics.
-"""
+"""The state of archive files and redactions. Redactions depends on Archives, and that on Topics."""

@@ -207,10 +207,7 @@ def _rewound(archived: ArchivedTopic, time_ms: int) -> ArchivedTopic:
 
 
 def _with_tombstones(
-    archived: ArchivedTopic,
-    present: ArchivedTopic | None,
-    change: entry_pb2.ArchiveTopic,
-    context: Context,
+    archived: ArchivedTopic, present: ArchivedTopic | None, change: entry_pb2.ArchiveTopic, context: Context
 ) -> ArchivedTopic:
     """Record since when tombstones have been their keys' only records, and which were removed."""
     last = present or NOT_ARCHIVED

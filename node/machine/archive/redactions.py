@@ -190,9 +190,8 @@ class Redactions(Part):
     def _redact(self, change: entry_pb2.Redact, topic: Topic | None, context: Context) -> RecordsRedacted:
         if change.done:
             if self._finish(change.topic_id, change.through).changes_key and topic is not None:
-                self._topics.mark_filtered(
-                    topic.topic_id, context
-                )  # backups must not reuse files of an older key
+                # Backups must not reuse files of an older key.
+                self._topics.mark_filtered(topic.topic_id, context)
             return RecordsRedacted(change.topic_id)
         assert topic is not None, "it was checked"
         hidden = self._next_round(topic.topic_id, context)

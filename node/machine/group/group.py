@@ -227,7 +227,6 @@ class Group:
         self.bump_epoch(change)
 
     def with_uuid(self, uuid: bytes) -> Member | None:
-        """Return the member that joined with this uuid."""
         return next((member for member in self.members.values() if member.uuid == uuid), None)
 
     def instance(self, instance_id: str) -> Member | None:
@@ -254,7 +253,6 @@ class Group:
 
     @property
     def partition_count(self) -> int:
-        """The number of partitions that the group tracks."""
         return sum(map(len, self.topics.values()))
 
     def lag(self, topic: Topic) -> list[int]:

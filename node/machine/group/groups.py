@@ -117,8 +117,7 @@ class Groups(Part):
         self._unencoded: dict[int, Group] = {}  # idle groups that changed since encode_idle()
         self._totals = Totals()
         self._changed: dict[int, bool] = {}  # since take_changed()
-        # The queues' acknowledgements, in order. They are collected only while a leader's dispatchers need
-        # them.
+        # The queues' acknowledgements in order, collected only while a leader's dispatchers need them.
         self.settles: list[entry_pb2.Settle] | None = None
 
     def _check(self) -> None:
@@ -192,7 +191,6 @@ class Groups(Part):
         return group
 
     def named(self, name: str) -> Group | None:
-        """Return the group of that name, or None."""
         group = self._by_name.get(name)
         if group is not None and group.deferred:
             group.catch_up()
@@ -320,10 +318,7 @@ class Groups(Part):
         self._lift_groups(self.active() if is_large else self, topic_ids, context)
 
     def wake(self, group: Group, context: Context, topic_ids: Collection[int] = ()) -> None:
-        """Apply the trims that an idle group has deferred, by default for all its topics.
-
-        Call it before use.
-        """
+        """Apply an idle group's deferred trims before it is used; by default, for all its topics."""
         if group.is_idle and self._level.level >= CAPACITY_LEVEL:
             self._lift_groups([group], topic_ids or group.topics, context)
 
@@ -404,10 +399,8 @@ class Groups(Part):
             return table_full("groups", problem)
         if creation.kind == entry_pb2.GROUP_QUEUE and self.usage.queues >= MAX_QUEUES:
             return table_full("queues", f"queues: the limit of {MAX_QUEUES} is reached: delete unused queues")
-        if creation.kind not in (
-            entry_pb2.GROUP_ORDERED,
-            entry_pb2.GROUP_QUEUE,
-        ):  # only sync_group creates classic groups
+        # Only sync_group creates classic groups.
+        if creation.kind not in (entry_pb2.GROUP_ORDERED, entry_pb2.GROUP_QUEUE):
             return Refused(
                 Reason.UNSUPPORTED, f"group {name}: kind {creation.kind} is not supported by this version"
             )

@@ -78,7 +78,6 @@ class Ownership:
         return (number for number, owner in enumerate(self.owners) if owner == member_id)
 
     def copy(self) -> Ownership:
-        """Return an independent copy."""
         copied = Ownership(0)
         for name in _COLUMNS:
             setattr(copied, name, getattr(self, name)[:])

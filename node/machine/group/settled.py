@@ -48,7 +48,6 @@ class Settled:
 
     @property
     def done_count(self) -> int:
-        """How many records are done."""
         return sum(self._ends) - sum(self._firsts)
 
     def count_below(self, offset: int) -> int:
@@ -56,7 +55,6 @@ class Settled:
         return sum(min(end, offset) - first for first, end in self.runs if first < offset)
 
     def is_done(self, offset: int) -> bool:
-        """Return whether a record is done."""
         return offset < self.done_until(offset)
 
     def done_until(self, offset: int) -> int:
@@ -103,7 +101,6 @@ class Settled:
             self.failed[offset] = failure
 
     def copy(self) -> Settled:
-        """Return an independent copy."""
         return Settled(self.runs, self.failed.items())
 
     def to_state(self, offset: int) -> entry_pb2.SettledRecords:

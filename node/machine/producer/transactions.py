@@ -72,11 +72,7 @@ class Transactions(Part):
 
     def _apply(self, transaction: entry_pb2.Transaction, producer: Producer, context: Context) -> Transacted:
         last = LastTransaction(
-            transaction.epoch,
-            transaction.number,
-            transaction.digest,
-            context.raft_index,
-            context.time_ms,
+            transaction.epoch, transaction.number, transaction.digest, context.raft_index, context.time_ms
         )
         self._producers.change(producer, last=last, mark=transaction.mark or producer.mark)
         return Transacted(context.time_ms, context.raft_index)

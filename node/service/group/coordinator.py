@@ -58,12 +58,7 @@ class LeaseClock:
 class Coordinator:
     """Expires members and assigns partitions, without I/O. Times come from a LeaseClock."""
 
-    def __init__(
-        self,
-        groups: Groups,
-        topics: Topics,
-        subscribers: Subscribers,
-    ) -> None:
+    def __init__(self, groups: Groups, topics: Topics, subscribers: Subscribers) -> None:
         self._groups = groups
         self._topics = topics
         self._leases: dict[int, float] = {}  # member id -> when it ends
@@ -71,9 +66,8 @@ class Coordinator:
         self._epochs: dict[int, tuple[int, float]] = {}  # group id -> epoch, and since when it is known
         self._unsettled: dict[int, float] = {}  # group id -> since when it has needed a rebalance
         self._subscribers = subscribers
-        self._asked: dict[
-            tuple[int, PartitionKey, int], float
-        ] = {}  # group, place, grant -> when it is revoked
+        # Group, place, grant -> when it is revoked.
+        self._asked: dict[tuple[int, PartitionKey, int], float] = {}
         self._stalled: dict[int, set[int]] = {}  # group id -> ids of members that have stopped polling
 
     def start(self, now_s: float) -> None:

@@ -80,10 +80,7 @@ class MemberPartitions:
         self._releasing |= places  # they are neither reassigned nor lost meanwhile
         try:
             committed, _ = await propose_one(
-                self._raft_group,
-                entry_pb2.Operation(commit_offsets=offsets),
-                PROPOSAL_S,
-                owner=self._owner,
+                self._raft_group, entry_pb2.Operation(commit_offsets=offsets), PROPOSAL_S, owner=self._owner
             )
         except Exception as error:  # noqa: BLE001 - as for each batch of a produce stream, the member hears why
             answer.failure.CopyFrom(failure_for(refused_for(error)))
@@ -148,8 +145,7 @@ class MemberPartitions:
         if lost.partitions:
             yield pb.GroupMessage(lost=lost)
         if given.partitions:
-            # An offset may have been committed long after the assignment, so a lagging node may lack that
-            # record.
+            # An offset may be committed long after the assignment, so a lagging node may lack that record.
             given.token = token_at(self._machine, self._machine.applied_index)
             yield pb.GroupMessage(give=given)
         if asked.partitions:

@@ -169,10 +169,7 @@ class MemberSession:
                 count = sum(member.identity == request.identity for member in members)
                 require_quota(self._raft_group, request.identity, "max_members", count, "consumers in groups")
             _, joined = await propose_one(
-                self._raft_group,
-                entry_pb2.Operation(join_group=request),
-                PROPOSAL_S,
-                owner=self._call.owner,
+                self._raft_group, entry_pb2.Operation(join_group=request), PROPOSAL_S, owner=self._call.owner
             )
             assert isinstance(joined, MemberJoined), f"the result of a join is not {joined!r}"
             self._member_id = joined.member_id

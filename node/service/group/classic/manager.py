@@ -16,10 +16,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.group.classic.rebalance import GroupError, Rebalancer, State
-from quorumlog.node.service.group.classic.subscriptions import (
-    CONSUMER,
-    assigned_partitions,
-)
+from quorumlog.node.service.group.classic.subscriptions import CONSUMER, assigned_partitions
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MIB

@@ -19,8 +19,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.memberships import MAX_MEMBERS_PER_GROUP
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 
-# The first rebalance waits this long after each join, so that members that start together share one
-# rebalance.
+# The first rebalance waits this long after each join, so that members that start together share it.
 GATHER_S: Final = 0.3
 _GATHER_S_MAX: Final = 3.0
 

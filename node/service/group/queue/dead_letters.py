@@ -43,10 +43,7 @@ class DeadLetters:
     async def dead_letter(
         self, group: Group, where: AckTarget, offset: int, attempts: int, reason: str, why: entry_pb2.GivenUp
     ) -> None:
-        """Copy a record to the dead-letter topic and settle it.
-
-        Raises Refusal (if it is settled), raft.errors.
-        """
+        """Copy a record to the dead-letter topic and settle it. Raises Refusal if settled, raft.errors."""
         source = self._machine.topics.with_id(where.place[0])
         target = self._machine.topics.with_id(group.settings.dead_letters)
         if source is None or target is None:

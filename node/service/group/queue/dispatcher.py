@@ -47,13 +47,11 @@ class Backlog:
 
     def __init__(self) -> None:
         self.total = 0  # ready records
-        self._ready: dict[
-            int, dict[int, int]
-        ] = {}  # topic id -> partition, in turn -> ready records, above 0
+        # Ready records by topic id and partition, in serving order. Zeros are omitted.
+        self._ready: dict[int, dict[int, int]] = {}
         self._served: dict[int, float] = {}  # topic id -> records dispatched, divided by its weight
-        self._turns: dict[
-            frozenset[int], list[tuple[float, int]]
-        ] = {}  # heaps by subscription, for the current round
+        # Heaps by subscription, for the current round.
+        self._turns: dict[frozenset[int], list[tuple[float, int]]] = {}
 
     def count(self, place: PartitionKey, records: int) -> None:
         """Set how many records of a partition are ready."""
@@ -82,10 +80,7 @@ class Backlog:
         self._served[topic_id] += share
 
     def in_turn(self, topic_ids: frozenset[int]) -> Generator[PartitionKey, None, None]:
-        """Yield the partitions of these topics that have ready records, in order.
-
-        The caller must close the iterator.
-        """
+        """Yield these topics' partitions with ready records, in order. The caller must close the iterator."""
         heap = self._turns.get(topic_ids)
         if heap is None:
             heap = sorted((served, each) for each, served in self._served.items() if each in topic_ids)
@@ -386,10 +381,7 @@ class Dispatcher:
             partition.credit_waits(since_ms, now_s)
 
     def is_pause_over(self, now_s: float) -> bool:
-        """Return whether the settings still have an expired pause.
-
-        The circuit breaker lifts its own pauses.
-        """
+        """Return whether the settings still have an expired pause. The circuit breaker lifts its own."""
         settings = self.group.settings
         is_over = settings.paused_for_ms != 0 and self._paused_until_s <= now_s
         return is_over and not self.breaker.is_trying(settings)

@@ -120,10 +120,7 @@ class QueueManager:
         self._awake.fire()
 
     async def dispatch_now(self, member: QueueMember) -> None:
-        """Dispatch all ready jobs of a member now.
-
-        Raises Refusal or raft.errors if this node is not ready.
-        """
+        """Dispatch a member's ready jobs now. Raises Refusal or raft.errors if this node is not ready."""
         await self._raft_group.consensus.read_index(_CONFIRM_S)  # a deposed leader sees no new jobs
         found = self.dispatcher(member.group_id)
         if found is None or found[0].awaits_reports(found[1]):

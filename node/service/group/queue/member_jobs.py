@@ -132,10 +132,7 @@ class MemberJobs:
         return ()
 
     def end(self) -> None:
-        """Handle the end of the stream.
-
-        Acknowledgements in flight continue, because nothing would retry them.
-        """
+        """Handle the end of the stream. Acknowledgements in flight continue: nothing would retry them."""
         self._manager.detach(self)
 
     # Internal.
