@@ -29,7 +29,7 @@ from quorumlog.node.node import stop_requested
 from quorumlog.node.process import ServiceManager, fit_descriptor_limit
 from quorumlog.node.tracing.exporting import export_spans
 from quorumlog.proto.extras import MissingExtra, require
-from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, WHEN_DAMAGED, DamagedHardState
+from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, WHEN_DAMAGED, CorruptHardState
 from quorumlog.storage.errors import Corrupt, SnapshotLost, StorageError, SyncFailed
 
 EXIT_CANNOT_START = 1
@@ -101,7 +101,7 @@ def run(config: Config) -> int:
     except SnapshotLost as error:  # everything else is intact, and the error says what to do
         logger.critical("cannot start: %s", error)
         return EXIT_DAMAGED
-    except (DamagedHardState, Corrupt, DirectoryCorrupt) as error:
+    except (CorruptHardState, Corrupt, DirectoryCorrupt) as error:
         logger.critical("cannot start: %s; %s", error, WHEN_DAMAGED)
         return EXIT_DAMAGED
     except DirectoryCopied as error:

@@ -53,7 +53,7 @@ async def assemble(
 
     `make` replaces the default consensus. `provider` replaces the network listeners.
 
-    Raises DirectoryRefused, StorageError, DamagedHardState, ConfigError, OSError.
+    Raises DirectoryRefused, StorageError, CorruptHardState, ConfigError, OSError.
     """
     keyring = await _load_keys(config)
     provider = provider or Network(config)

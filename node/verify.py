@@ -26,7 +26,7 @@ from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.proto.entry_pb2 import StateSnapshot
-from quorumlog.raft.base.errors import DamagedHardState
+from quorumlog.raft.base.errors import CorruptHardState
 from quorumlog.raft.hard_state import load
 from quorumlog.storage.archive.archive import Archive, archive_file, no_archive
 from quorumlog.storage.check import (
@@ -203,10 +203,10 @@ class Verifier:
             saved = load(self._files, group / "term", identity.directory_id, is_new=is_new)
             self.report.term = saved.term if saved is not None else 0
             if saved is not None and saved.forgotten:
-                raise DamagedHardState(
+                raise CorruptHardState(
                     "the directory has lost entries or votes that it confirmed to its peers"
                 )
-        except DamagedHardState as error:
+        except CorruptHardState as error:
             self.report.add_finding(Corrupt("term", 0, None, str(error)))
 
     def _header(self, base: int, identity: LogIdentity) -> SegmentHeader | None:

@@ -16,7 +16,7 @@ from quorumlog.storage.sealable import Sealable
 ENTRIES_PER_TICK_MAX: Final = 64  # an entry may hold thousands of commands; the loop must not stall
 COMMANDS_PER_TICK_MAX: Final = 1024
 APPLY_S: Final = 0.02  # how long applying waits at most for the reply to the leader to go first
-REPAIR_LOOK_S: Final = 0.1  # how often to retry an entry in a quarantined segment
+REPAIR_POLL_S: Final = 0.1  # how often to retry an entry in a quarantined segment
 
 
 class Applier:
@@ -62,10 +62,10 @@ class Applier:
         """Defer applying, so that the reply to the leader goes first."""
         self._apply_by = min(self._apply_by, self._clock() + APPLY_S)
 
-    def apply(self, *, tells: bool = True) -> bool:
+    def apply(self, *, notifies: bool = True) -> bool:
         """Apply a bounded number of committed entries. Return whether there were any.
 
-        Without `tells`, the listeners are notified by a later call.
+        Without `notifies`, the listeners are notified by a later call.
         """
         applied = commands = 0
         raft_log = self._raft_log
@@ -78,10 +78,10 @@ class Applier:
                 break
             commands += count
             applied += 1
-        self._apply_by = self._clock() + REPAIR_LOOK_S if self.waits_for_repair else math.inf
+        self._apply_by = self._clock() + REPAIR_POLL_S if self.waits_for_repair else math.inf
         if applied:
             self.has_unreported = True
-        if tells and self.has_unreported:
+        if notifies and self.has_unreported:
             self.notify_applied()
         return applied > 0
 
@@ -114,6 +114,6 @@ class Applier:
             self._leader.policy_applied(index, self._machine.sync_policy)
         if frame.kind == layout.KIND_MEMBERSHIP:
             self._configured(index)
-        for term, landed in waiting:
-            landed(results if term == frame.term else None)
+        for term, on_applied in waiting:
+            on_applied(results if term == frame.term else None)
         return len(results)

@@ -72,6 +72,6 @@ class CatchUpReader:
             return
         self._ready[peer_id] = self._in_flight.pop(peer_id)
         if isinstance(error, Corrupt):
-            self._alarms.damage(error)
+            self._alarms.report_corruption(error)
         if messages:  # otherwise the next heartbeat retries, or sends a snapshot if retention was faster
             self._wake()

@@ -159,9 +159,9 @@ class LoopWatch:
             self._timer.cancel()
 
     def _poll_at(self, due: float) -> None:
-        self._timer = self._loop.call_at(due, self._look, due)
+        self._timer = self._loop.call_at(due, self._poll, due)
 
-    def _look(self, due: float) -> None:
+    def _poll(self, due: float) -> None:
         now = self._loop.time()
         late_s = max(0.0, now - due)  # a timer may come a moment early
         self.histogram.add(late_s)

@@ -34,7 +34,7 @@ from pathlib import Path
 from typing import Final
 
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.raft.base.errors import DamagedHardState, Forgotten
+from quorumlog.raft.base.errors import CorruptHardState, StaleDirectory
 from quorumlog.raft.config import NODE_ID_BYTES_MAX
 from quorumlog.storage.errors import NoSpace, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, read_file, replace_file, write_all
@@ -76,29 +76,29 @@ class Saved:
 
     @classmethod
     def decode(cls, path: Path, content: bytes) -> Saved:
-        """Read the bytes of the file at that path. Raises DamagedHardState."""
+        """Read the bytes of the file at that path. Raises CorruptHardState."""
         if len(content) < _HEAD.size + _CRC.size:
-            raise DamagedHardState(
+            raise CorruptHardState(
                 f"{path}: {len(content)} bytes, at least {_HEAD.size + _CRC.size} expected"
             )
         body, crc = content[: -_CRC.size], _CRC.unpack(content[-_CRC.size :])[0]
         if crc != masked(crc32c(body)):
-            raise DamagedHardState(f"{path}: checksum is {masked(crc32c(body)):08x}, the file says {crc:08x}")
+            raise CorruptHardState(f"{path}: checksum is {masked(crc32c(body)):08x}, the file says {crc:08x}")
         magic, version, size, term = _HEAD.unpack_from(body)
         if magic != MAGIC or version not in (1, 2, FORMAT_VERSION):
-            raise DamagedHardState(
+            raise CorruptHardState(
                 f"{path}: magic {magic!r} version {version}; {MAGIC!r} {FORMAT_VERSION} expected"
             )
         start = _HEAD.size + (_DIRECTORY.size if version == FORMAT_VERSION else 0)
         flags = 0 if version == 1 else 1
         if len(body) != start + size + flags:
-            raise DamagedHardState(
+            raise CorruptHardState(
                 f"{path}: {len(body)} bytes, expected {start + size + flags} before the sum"
             )
         try:
             vote = body[start : start + size].decode() or None
         except UnicodeDecodeError as error:
-            raise DamagedHardState(f"{path}: the vote is not a valid node id: {error}") from error
+            raise CorruptHardState(f"{path}: the vote is not a valid node id: {error}") from error
         voter = version == 1 or body[-1] == _VOTER
         if version != FORMAT_VERSION:
             return cls(term, vote, voter)
@@ -117,7 +117,7 @@ class HardState:
     def __init__(self, files: FileSystem, path: Path, directory_id: bytes, *, is_new: bool) -> None:
         """Read `path`; a new directory's is written.
 
-        Raises DamagedHardState if it is unreadable, another directory's, or missing and not new; Forgotten;
+        Raises CorruptHardState if it is unreadable, another directory's, or missing and not new; StaleDirectory;
         NoSpace or SyncFailed.
         """
         self.files = files
@@ -133,7 +133,9 @@ class HardState:
         saved = load(files, path, directory_id, is_new=is_new)
         if saved is not None:
             if saved.forgotten:
-                raise Forgotten(f"{path}: the directory is stale: it has lost confirmed entries or votes")
+                raise StaleDirectory(
+                    f"{path}: the directory is stale: it has lost confirmed entries or votes"
+                )
             self.term, self.vote, self.voter = saved.term, saved.vote, saved.voter
             self.incarnation = saved.incarnation
             found = files.open(path, writable=False).stamp()
@@ -253,18 +255,18 @@ class HardState:
 def load(files: FileSystem, path: Path, directory_id: bytes, *, is_new: bool) -> Saved | None:
     """Return the content of a directory's file (NO_DIRECTORY: of any); None: a new one has none yet.
 
-    Raises DamagedHardState.
+    Raises CorruptHardState.
     """
     content = read_file(files, path)
     if content is None:
         if not is_new:
-            raise DamagedHardState(
+            raise CorruptHardState(
                 f"{path} is missing, and the directory is not new: this node could vote twice"
             )
         return None
     saved = Saved.decode(path, content)
     if directory_id != NO_DIRECTORY and saved.directory_id not in (NO_DIRECTORY, directory_id):
-        raise DamagedHardState(
+        raise CorruptHardState(
             f"{path}: of directory {saved.directory_id.hex()}, this is directory {directory_id.hex()}"
         )
     return saved

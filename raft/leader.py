@@ -411,7 +411,7 @@ class Leader:
         try:
             self._send_due(peer_id, progress, now)
         except Corrupt as error:  # even the term of an entry is lost: the peer waits for the repair
-            self._alarms.damage(error)
+            self._alarms.report_corruption(error)
 
     def _send_due(self, peer_id: str, progress: Progress, now: float) -> None:
         if progress.may_probe():
@@ -433,7 +433,7 @@ class Leader:
             try:
                 message = self._catch_up.next_message(peer_id, progress.next)
             except Corrupt as error:  # heartbeats go on
-                self._alarms.damage(error)
+                self._alarms.report_corruption(error)
                 break
             if message is None:
                 break

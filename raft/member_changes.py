@@ -224,11 +224,11 @@ class MemberChanges:
         payload = encode(members.values(), self._current.next_number)
         rolls = self._raft_log.next_rolls(len(payload))
         index, term = self._raft_log.last_index + 1, self._engine.term
-        landed = partial(self._landed, pending, index, term)
-        has_room = self._alarms.ensure_space(len(payload), 1, rolls=rolls)
+        on_applied = partial(self._on_applied, pending, index, term)
+        has_space = self._alarms.ensure_space(len(payload), 1, rolls=rolls)
         if not (
-            has_room
-            and self._proposer.append(Draft(layout.KIND_MEMBERSHIP, (payload,), len(payload)), landed)
+            has_space
+            and self._proposer.append(Draft(layout.KIND_MEMBERSHIP, (payload,), len(payload)), on_applied)
         ):
             if pending is not None:
                 pending.resolve(self._alarms.refusal())
@@ -238,7 +238,7 @@ class MemberChanges:
             pending.proposed = True
         self._appended()
 
-    def _landed(self, pending: PendingProposal | None, index: int, term: int, results: object) -> None:
+    def _on_applied(self, pending: PendingProposal | None, index: int, term: int, results: object) -> None:
         if pending is None:
             return
         if results is not None:

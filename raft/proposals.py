@@ -117,7 +117,7 @@ class ProposalSet:
     ) -> PendingProposal:
         """Queue a command. Raises Busy when too much waits."""
         size, owner = proposal.size, proposal.owner
-        if not self.has_room(owner, size):
+        if not self.has_capacity(owner, size):
             yours = f", {self._queue.held_by(owner)} of them yours" if owner else ""
             raise Busy(
                 f"{len(self._queue)} commands ({self._queue.size} bytes) are queued on the leader{yours}"
@@ -127,7 +127,7 @@ class ProposalSet:
         heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
         return pending
 
-    def has_room(self, owner: str, size: int) -> bool:
+    def has_capacity(self, owner: str, size: int) -> bool:
         """Return whether an owner may queue a command of this size now."""
         queue = self._queue
         if queue.count >= QUEUE_COUNT_MAX:
@@ -180,7 +180,7 @@ class ProposalSet:
         self, index: int, term: int, results: Sequence[object], sync_policy: int, times: EntryTimes = UNTIMED
     ) -> None:
         """Resolve the commands of an applied entry with their results."""
-        group, proposed_under = self._landed(index, term)
+        group, proposed_under = self._take_in_flight(index, term)
         weaker = max(proposed_under, sync_policy)  # the setting may have changed on the way
         assert len(results) == len(group), f"entry {index}: {len(group)} commands, {len(results)} results"
         for pending, result in zip(group, results, strict=True):
@@ -188,7 +188,7 @@ class ProposalSet:
 
     def dropped(self, index: int, term: int) -> None:
         """Fail the commands of an entry that another leader replaced. It will never be applied."""
-        for pending in self._landed(index, term)[0]:
+        for pending in self._take_in_flight(index, term)[0]:
             pending.resolve(Dropped(f"another leader's entry replaced it at index {index}"))
 
     def refuse_queued(self, error: RaftError) -> None:
@@ -210,7 +210,7 @@ class ProposalSet:
         Another node may still hold them, so their outcome is unknown.
         """
         for key in [key for key in self._in_flight if key[0] > index]:
-            for pending in self._landed(*key)[0]:
+            for pending in self._take_in_flight(*key)[0]:
                 pending.resolve(
                     OutcomeUnknown("another leader removed it from this log; it may still be applied")
                 )
@@ -218,7 +218,7 @@ class ProposalSet:
     def forget_up_to(self, index: int) -> None:
         """Give up the entries up to `index`, which a snapshot has replaced. Their outcome is unknown."""
         for key in [key for key in self._in_flight if key[0] <= index]:
-            for pending in self._landed(*key)[0]:
+            for pending in self._take_in_flight(*key)[0]:
                 pending.resolve(OutcomeUnknown("this node's log was replaced; it may have been applied"))
 
     def deadline(self) -> float:
@@ -240,7 +240,7 @@ class ProposalSet:
             else:
                 pending.resolve(Busy("it timed out in the leader's queue"))
 
-    def _landed(self, index: int, term: int) -> tuple[Sequence[PendingProposal], int]:
+    def _take_in_flight(self, index: int, term: int) -> tuple[Sequence[PendingProposal], int]:
         group, size, sync_policy = self._in_flight.pop((index, term), ((), 0, 0))
         self._in_flight_bytes -= size
         return group, sync_policy
@@ -344,7 +344,7 @@ class Proposer:
                 _refuse_for_space(group, self._alarms, keeps_urgent=False)
                 return None
         index, term, now = self._raft_log.last_index + 1, self._engine.term, self._clock()
-        frame = self.append(draft, partial(self._landed, index, term, now))
+        frame = self.append(draft, partial(self._on_applied, index, term, now))
         if frame is None:
             _refuse_for_space(group, self._alarms, keeps_urgent=False)
         else:
@@ -367,7 +367,7 @@ class Proposer:
         parts = entry_parts(self._cluster_clock.entry_ms(), level, fragments, bodies)
         return Draft(layout.KIND_COMMANDS, parts, sum(map(len, parts)), rolls)
 
-    def _landed(self, index: int, term: int, began: float, results: Sequence[object] | None) -> None:
+    def _on_applied(self, index: int, term: int, began: float, results: Sequence[object] | None) -> None:
         """Resolve the commands of an entry that was applied or replaced."""
         times = self._stages.applied(index)
         if results is None:

@@ -115,9 +115,9 @@ class Reads:
 
     def leadership_changed(self) -> None:
         """Requeue the reads of the round or request in flight, which proves nothing now."""
-        for under_way in (self._round, self._request):
-            if under_way is not None:
-                self._waiting = under_way.reads + self._waiting
+        for in_flight in (self._round, self._request):
+            if in_flight is not None:
+                self._waiting = in_flight.reads + self._waiting
         self._round = self._request = None
 
     def on_request(self, peer_id: str, request: int) -> None:

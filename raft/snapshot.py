@@ -88,7 +88,7 @@ class SnapshotSender:
                 self._send(peer_id, snapshot, position, piece)
         except Corrupt as error:
             self._log.report(error)
-            self._alarms.damage(error)
+            self._alarms.report_corruption(error)
             progress.lack_snapshot()
 
     def on_reply(self, peer_id: str, progress: Progress, reply: SnapshotReply) -> None:

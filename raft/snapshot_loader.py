@@ -48,7 +48,7 @@ class SnapshotLoader:
 
     def restore(self) -> None:
         """Restore the newest snapshot, if there is one. Raises SnapshotLost if there is no peer to ask."""
-        found = self.look()
+        found = self.find()
         if found is None:
             self._ask_peers()
             return
@@ -56,7 +56,7 @@ class SnapshotLoader:
         self._machine.restore(self.base, state)
         self._raft_log.find_members(self.base, self._machine.membership)
 
-    def look(self) -> tuple[int, bytes | None] | None:
+    def find(self) -> tuple[int, bytes | None] | None:
         """Return the newest snapshot and its base; None if all are lost."""
         try:
             return self._log.load_snapshot()

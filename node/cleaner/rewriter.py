@@ -183,7 +183,7 @@ class Rewriter:
                 files = [file for _, rewritten in written for each in rewritten for file in each.files]
                 try:
                     if files:
-                        await self._raft_group.consensus.spread(files, SPREAD_S)
+                        await self._raft_group.consensus.replicate_files(files, SPREAD_S)
                     break
                 except NotConfirmed as error:
                     if attempt >= SPREAD_ATTEMPTS and self._can_abandon:

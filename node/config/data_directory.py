@@ -164,8 +164,8 @@ class NodeDirectory:
     ) -> HardState:
         """Open the term and vote that belong to the open log. This completes a new directory.
 
-        `draw` gives random bytes. Raises DirectoryCopied, DirectoryCorrupt, raft's DamagedHardState (or
-        Forgotten), storage's NoSpace or SyncFailed, OSError.
+        `draw` gives random bytes. Raises DirectoryCopied, DirectoryCorrupt, raft's CorruptHardState (or
+        StaleDirectory), storage's NoSpace or SyncFailed, OSError.
         """
         said = self.identity.files
         is_new = said == NEW or (said == UNSAID and log.last_index == 0)

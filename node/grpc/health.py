@@ -36,7 +36,7 @@ class Health:
         await self._set_reads(_NOT_SERVING)
         consensus = self._consensus
         consensus.on_role.append(lambda role, term, leader_id: self._update(LEADER))
-        consensus.on_taken_over.append(partial(self._update, LEADER))
+        consensus.on_leader_ready.append(partial(self._update, LEADER))
         consensus.on_voting.append(partial(self._update, VOTER))
         consensus.on_alarms.append(partial(self._update, INTACT))
         for ability in ABILITIES:

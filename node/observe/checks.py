@@ -68,9 +68,9 @@ class Checks:
         }
 
     @property
-    def lacks_state(self) -> bool:
+    def lacks_snapshot(self) -> bool:
         """Whether this node has lost its state, and so knows no topics."""
-        return self._consensus.lacks_state
+        return self._consensus.lacks_snapshot
 
     def live(self, excluded: Collection[str] = ()) -> Report:
         """Run the liveness checks."""

@@ -60,7 +60,7 @@ class Router:
         self._tracer = raft_group.tracer
         self._relays = Relays(raft_group.consensus, raft_group.tracer)
         raft_group.consensus.on_role.append(self._on_role)
-        raft_group.consensus.on_taken_over.append(self._changed.fire)
+        raft_group.consensus.on_leader_ready.append(self._changed.fire)
 
     def stop(self) -> None:
         """End the relayed streams, each after the leader's responses to the requests passed on."""

@@ -30,7 +30,7 @@ from quorumlog.node.config.parse import Address
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.node import Node
-from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_TOO_OLD, DamagedHardState
+from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_TOO_OLD, CorruptHardState
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.errors import CannotOpen, Corrupt, Locked, StorageError
 from quorumlog.storage.errors import NoSpace as StorageNoSpace
@@ -115,7 +115,7 @@ def _documented_errors(path: Path) -> Iterator[None]:
         raise errors.DirectoryLocked(f"{path}: the log is already open in this or another process") from error
     except (CannotOpen, DirectoryRefused, UnknownEntry) as error:
         raise errors.DirectoryRefused(str(error)) from error
-    except (Corrupt, DamagedHardState) as error:
+    except (Corrupt, CorruptHardState) as error:
         raise errors.DataDamaged(str(error)) from error
     except StorageNoSpace as error:
         raise errors.NoSpace(str(error)) from error

@@ -127,7 +127,7 @@ class Alarms:
         else:
             self.lower(alarm, "the cause is resolved")
 
-    def damage(self, error: Corrupt) -> None:
+    def report_corruption(self, error: Corrupt) -> None:
         """Record a corrupt frame that the leader read. It is never sent: the peer waits for a repair.
 
         The log has already quarantined a sealed file. An active file cannot be repaired until it is sealed.

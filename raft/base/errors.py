@@ -95,11 +95,11 @@ class OutcomeUnknown(RaftError):
     """The deadline passed, or leadership was lost, after the command had been sent to others."""
 
 
-class DamagedHardState(RaftError):
+class CorruptHardState(RaftError):
     """The term file is missing, corrupt or another directory's, so the node could vote twice."""
 
 
-class Forgotten(DamagedHardState):
+class StaleDirectory(CorruptHardState):
     """The data directory is stale: it lacks entries or votes that it confirmed to a peer."""
 
 

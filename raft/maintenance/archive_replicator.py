@@ -63,33 +63,33 @@ class ArchiveReplicator:
 
     def tick(self, now: float) -> None:
         """Ask the others; end when they have the files, or the time is up."""
-        spread = self._replication
-        if spread is None:
+        replication = self._replication
+        if replication is None:
             return
         self._ask_at = now + ASK_S
         if not self._engine.is_leader:
             self._end(NotLeader(self._engine.leader_id, None, self._engine.term))
-        elif self._is_done(spread, now):
+        elif self._is_done(replication, now):
             self._end(None)
-        elif now >= spread.deadline and not now < spread.grace_ends < math.inf:
-            problem = f"copying archive files to a majority made no progress for {spread.timeout_s:g} s"
+        elif now >= replication.deadline and not now < replication.grace_ends < math.inf:
+            problem = f"copying archive files to a majority made no progress for {replication.timeout_s:g} s"
             self._end(NotConfirmed(problem))
         else:
-            message = PeerMessage(term=self._engine.term, hold_files=HoldFiles(files=spread.files))
+            message = PeerMessage(term=self._engine.term, hold_files=HoldFiles(files=replication.files))
             for peer_id in sorted(self._sessions):
-                if peer_id not in spread.holders:
+                if peer_id not in replication.holders:
                     self._network.send(peer_id, message)
 
     def on_held(self, peer_id: str, message: FilesHeld) -> None:
         """Record which files a peer has."""
-        spread = self._replication
-        if spread is None:
+        replication = self._replication
+        if replication is None:
             return
         held = set(message.files)
-        for file in held.intersection(spread.files):
-            self._advance(spread, peer_id, file, math.inf)
-        if held.issuperset(spread.files):
-            spread.holders.add(peer_id)
+        for file in held.intersection(replication.files):
+            self._advance(replication, peer_id, file, math.inf)
+        if held.issuperset(replication.files):
+            replication.holders.add(peer_id)
             self._poll_now()
 
     def on_fetch(self, peer_id: str, request: FetchSegment) -> None:
@@ -97,22 +97,22 @@ class ArchiveReplicator:
         if self._replication is not None and request.base in self._replication.files:
             self._advance(self._replication, peer_id, request.base, request.position)
 
-    def _advance(self, spread: _Replication, peer_id: str, file: int, position: float) -> None:
+    def _advance(self, replication: _Replication, peer_id: str, file: int, position: float) -> None:
         """Extend the deadline, unless the peer only repeats a copy that has failed."""
-        if position > spread.positions.get((peer_id, file), 0):
-            spread.positions[peer_id, file] = position
-            spread.deadline = self._clock() + spread.timeout_s
+        if position > replication.positions.get((peer_id, file), 0):
+            replication.positions[peer_id, file] = position
+            replication.deadline = self._clock() + replication.timeout_s
 
     def _poll_now(self) -> None:
         self._ask_at = self._clock()
         self._wake()
 
-    def _is_done(self, spread: _Replication, now: float) -> bool:
-        holders = [self._node_id, *filter(self._leader.counts, spread.holders)]
+    def _is_done(self, replication: _Replication, now: float) -> bool:
+        holders = [self._node_id, *filter(self._leader.counts, replication.holders)]
         if not quorum.is_majority(holders, self._members.current.voters):
             return False
-        spread.grace_ends = min(spread.grace_ends, now + PATIENCE_S)
-        return now >= spread.grace_ends or spread.holders >= self._sessions.keys()
+        replication.grace_ends = min(replication.grace_ends, now + PATIENCE_S)
+        return now >= replication.grace_ends or replication.holders >= self._sessions.keys()
 
     def _end(self, outcome: RaftError | None) -> None:
         assert self._replication is not None

@@ -161,7 +161,7 @@ class Retention:
             try:
                 self._drop = self._log.begin_drop(bases[number])
             except Corrupt as error:  # of the new first segment's header
-                self._alarms.damage(error)
+                self._alarms.report_corruption(error)
                 return
             self._worker.submit(self._drop.record, self._recorded)
 

@@ -39,7 +39,7 @@ from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.token import BadToken, Token
 from quorumlog.proto.wire import frames as client_wire
 from quorumlog.proto.wire.frames import Splitter
-from quorumlog.raft.base.errors import DamagedHardState
+from quorumlog.raft.base.errors import CorruptHardState
 from quorumlog.raft.base.messages import expand
 from quorumlog.raft.hard_state import Saved
 from quorumlog.raft.network.wire import ATTACHMENT_BYTES_MAX, Decoder, WireError, encode
@@ -409,7 +409,7 @@ TARGETS = {
         ),
         Target("slots", lambda raw: ReadSlots(raw.ljust(SEGMENT_HEADER_BYTES, b"\0"), 9), (), [_page()]),
         Target(
-            "hard_state", lambda raw: Saved.decode(Path("fuzzed"), raw), (DamagedHardState,),
+            "hard_state", lambda raw: Saved.decode(Path("fuzzed"), raw), (CorruptHardState,),
             [Saved(7, "n1", True, b"d" * 16).encode(), Saved().encode()], _seal_end,
         ),
         Target(

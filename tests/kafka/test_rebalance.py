@@ -291,7 +291,7 @@ async def test_the_keeper_removes_members_that_a_timed_out_save_adds_after_they_
     monkeypatch.setattr(manager, "_RETRY_S", 0)
     groups = type("Groups", (list,), {"named": lambda _self, _name: group})()
     machine = SimpleNamespace(groups=groups, topics=Topics(Parts([])))
-    consensus = SimpleNamespace(is_leader=True, on_taken_over=[])
+    consensus = SimpleNamespace(is_leader=True, on_leader_ready=[])
     classic = manager.ClassicManager(SimpleNamespace(machine=machine, consensus=consensus))
     leading = asyncio.create_task(classic.lead())
     await asyncio.sleep(0)

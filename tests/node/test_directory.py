@@ -17,7 +17,7 @@ from quorumlog.node.config.data_directory import (
     identity_of,
     open_directory,
 )
-from quorumlog.raft.base.errors import DamagedHardState
+from quorumlog.raft.base.errors import CorruptHardState
 from quorumlog.storage.errors import Corrupt, NoSpace
 from quorumlog.storage.log import Log, LogIdentity
 from tests.storage.model import OPTIONS, fill
@@ -95,7 +95,7 @@ def used(disk: SimulatedDisk) -> SimulatedDisk:
     return disk.copy()
 
 
-LOST = (DirectoryCorrupt, Corrupt, DamagedHardState)
+LOST = (DirectoryCorrupt, Corrupt, CorruptHardState)
 
 
 @pytest.mark.parametrize("name", ["node-id", "group-0/manifest", "group-0/term"])
@@ -227,7 +227,7 @@ def test_one_of_format_1_is_taken_over() -> None:
     assert b"files complete" in bytes(disk.names[DATA / "node-id"].cached)
     without_log = again.copy()
     del again.names[DATA / "group-0" / "term"]
-    with pytest.raises(DamagedHardState, match="missing"):
+    with pytest.raises(CorruptHardState, match="missing"):
         start(again)
     for path in [path for path in without_log.names if path.parent.name == "log" or path.name == "manifest"]:
         del without_log.names[path]

@@ -32,7 +32,7 @@ def test_every_error_of_replication_that_a_caller_may_meet_is_in_the_table() -> 
         if issubclass(kind, raft_errors.RaftError) and not kind.__subclasses__()
     ]
     for kind in leaves:
-        if kind in (raft_errors.DamagedHardState, raft_errors.Forgotten):
+        if kind in (raft_errors.CorruptHardState, raft_errors.StaleDirectory):
             continue  # a node with it does not start, or ends
         error = kind("n2", "n2:1", 3) if kind is raft_errors.NotLeader else kind("why")
         assert refused_for(error).reason is not Reason.INTERNAL, kind

@@ -117,10 +117,10 @@ async def test_each_check_fails_for_a_reason_of_its_own(web: LocalNode) -> None:
 
 async def test_a_node_without_a_state_does_not_say_that_a_topic_is_unknown(web: LocalNode) -> None:
     await web.create("orders")
-    web.engine.lacks_state = True
+    web.engine.lacks_snapshot = True
     for path in ("/topics", "/topics/orders", "/topics/nothing", "/topics/orders/tail"):
         assert (await get(address(web), path)).status == 503, path
-    web.engine.lacks_state = False
+    web.engine.lacks_snapshot = False
     assert (await get(address(web), "/topics/nothing")).status == 404
 
 

@@ -14,7 +14,7 @@ import pytest
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry_pb2 import Member
 from quorumlog.proto.peer_pb2 import PeerMessage
-from quorumlog.raft.base.errors import EXIT_BUG, EXIT_DAMAGED, Forgotten
+from quorumlog.raft.base.errors import EXIT_BUG, EXIT_DAMAGED, StaleDirectory
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.hard_state import HardState
@@ -184,7 +184,7 @@ class TestHardState:
         state.become_voter()
         state.forget()
         assert not state.voter
-        with pytest.raises(Forgotten):
+        with pytest.raises(StaleDirectory):
             HardState(disk, path, D2, is_new=False)
 
 
@@ -236,7 +236,7 @@ def test_an_old_image_is_refused_and_stays_so_without_the_peers_that_know() -> N
     for node in shelf.cluster.nodes.values():
         if node.running:
             node.kill()
-    with pytest.raises(Forgotten):
+    with pytest.raises(StaleDirectory):
         shelf.old.start()
 
 

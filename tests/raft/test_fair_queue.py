@@ -86,9 +86,9 @@ def test_a_modest_client_waits_for_a_turn_and_is_never_refused() -> None:
 def test_how_much_an_owner_may_have() -> None:
     proposals = ProposalSet()
     half = (QUEUE_BYTES_MAX - OWN_BYTES) // 2
-    assert proposals.has_room("a", 2 * half), "one command of any size"
+    assert proposals.has_capacity("a", 2 * half), "one command of any size"
     proposals.offer(Proposal(b"", (bytes(half),), owner="a"), 9.0, lambda outcome: None)
-    assert not proposals.has_room("a", half)
-    assert proposals.has_room("b", half // 2)
-    assert not proposals.has_room("b", half + 1)
-    assert proposals.has_room("", half + 1), "the cluster's own"
+    assert not proposals.has_capacity("a", half)
+    assert proposals.has_capacity("b", half // 2)
+    assert not proposals.has_capacity("b", half + 1)
+    assert proposals.has_capacity("", half + 1), "the cluster's own"

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.raft.base.errors import DamagedHardState
+from quorumlog.raft.base.errors import CorruptHardState
 from quorumlog.raft.hard_state import HardState
 from quorumlog.storage.files import OsFiles
 
@@ -55,7 +55,7 @@ def test_a_new_directory_has_its_file_from_the_beginning(tmp_path: Path) -> None
 
 def test_a_file_of_another_directory_is_no_file_of_this_one(tmp_path: Path) -> None:
     opened(tmp_path / "term", is_new=True)
-    with pytest.raises(DamagedHardState, match="of directory 0001"):
+    with pytest.raises(CorruptHardState, match="of directory 0001"):
         opened(tmp_path / "term", directory=b"another's dir id")
 
 
@@ -66,7 +66,7 @@ def test_a_file_of_version_2_is_anybodys_and_becomes_this_directorys(tmp_path: P
     path.write_bytes(body + struct.pack("<I", masked(crc32c(body))))
     state = opened(path)
     assert (state.term, state.vote, state.voter) == (9, "n3", voter)
-    with pytest.raises(DamagedHardState, match="of directory"):
+    with pytest.raises(CorruptHardState, match="of directory"):
         opened(path, directory=b"another's dir id")
 
 
@@ -83,7 +83,7 @@ def test_a_file_of_version_1_is_a_voters(tmp_path: Path) -> None:
 
 def test_a_missing_file_beside_a_log_is_no_new_node(tmp_path: Path) -> None:
     """Row 9: a forgotten vote is a second vote."""
-    with pytest.raises(DamagedHardState, match="missing"):
+    with pytest.raises(CorruptHardState, match="missing"):
         opened(tmp_path / "term")
 
 
@@ -98,14 +98,14 @@ def test_every_flipped_bit_and_every_cut_refuses_to_start(tmp_path: Path) -> Non
         flipped = bytearray(content)
         flipped[position // 8] ^= 1 << position % 8
         path.write_bytes(flipped)
-        with pytest.raises(DamagedHardState):
+        with pytest.raises(CorruptHardState):
             opened(path, is_new=True)
     for size in range(len(content)):
         path.write_bytes(content[:size])
-        with pytest.raises(DamagedHardState):
+        with pytest.raises(CorruptHardState):
             opened(path, is_new=True)
     path.write_bytes(content + b"\0")
-    with pytest.raises(DamagedHardState):
+    with pytest.raises(CorruptHardState):
         opened(path, is_new=True)
 
 

@@ -29,7 +29,7 @@ def test_proposals_whose_bytes_are_never_given_back(monkeypatch: pytest.MonkeyPa
     proposals.offer(Proposal(b"x"), 1.0, lambda outcome: None)
     group = proposals.next_group()
     proposals.proposed(1, 1, group, 0)
-    monkeypatch.setattr(ProposalSet, "_landed", lambda self, *key: (self._in_flight.pop(key)[0], 0))
+    monkeypatch.setattr(ProposalSet, "_take_in_flight", lambda self, *key: (self._in_flight.pop(key)[0], 0))
     with pytest.raises(AssertionError, match="bytes in flight are miscounted"):
         proposals.dropped(1, 1)
 

@@ -73,7 +73,7 @@ def others(cluster: Cluster, node: Node) -> list[Node]:
 
 
 def takes_part(node: Node) -> bool:
-    return node.replica is not None and not node.replica.lacks_state and not node.replica.log.quarantined
+    return node.replica is not None and not node.replica.lacks_snapshot and not node.replica.log.quarantined
 
 
 class TestLostStates:
@@ -83,7 +83,7 @@ class TestLostStates:
         first, last = up(node).log.first_index, up(node).log.last_index
         lose(node)
         assert node.start()
-        assert up(node).lacks_state
+        assert up(node).lacks_snapshot
         newest = up(node).log.bases[-1]
         assert set(up(node).log.quarantined) == {SealedFile(first, "state"), SealedFile(newest, "state")}
         assert (up(node).log.first_index, up(node).log.last_index) == (first, last)
@@ -121,7 +121,7 @@ class TestLostStates:
         for path in files(node, ".state"):
             node.disk.flip(path, node.disk.names[path].size - 1, 3)
         node.start()
-        assert up(node).lacks_state
+        assert up(node).lacks_snapshot
         cluster.run_until(lambda: takes_part(node))
         cluster.run_until(cluster.converged)
         cluster.check()
@@ -138,7 +138,7 @@ class TestLostStates:
         term = up(node).engine.term
         cluster.run(20)
         assert (up(node).engine.term, up(node).engine.role) == (term, Role.FOLLOWER)
-        assert up(node).lacks_state
+        assert up(node).lacks_snapshot
         others(cluster, node)[0].start()
         cluster.run_until(lambda: takes_part(node))  # no leader was needed for that
         outcomes = cluster.propose(cluster.await_leader())
@@ -156,7 +156,7 @@ class TestLostStates:
         node.start()
         cluster.run(20)
         assert node.name in up(third).peers.sessions
-        assert up(node).lacks_state
+        assert up(node).lacks_snapshot
         assert cluster.leader is None
         cluster.intercept = None
         cluster.run_until(lambda: takes_part(node))
@@ -171,7 +171,7 @@ class TestLostStates:
             lose(node)
             node.start()
         cluster.run(20)
-        assert all(up(node).lacks_state for node in nodes[:2])
+        assert all(up(node).lacks_snapshot for node in nodes[:2])
         nodes[2].start()
         cluster.run_until(lambda: all(map(takes_part, nodes)))
         cluster.run_until(cluster.converged)
@@ -255,7 +255,7 @@ class TestLostStates:
         cluster.intercept = lambda sender, receiver, message: message.HasField("install_snapshot")
         node.start()
         cluster.run(5)
-        assert up(node).lacks_state
+        assert up(node).lacks_snapshot
         assert not files(node, ".state")
 
     @pytest.mark.integration
@@ -271,7 +271,7 @@ class TestLostStates:
         caplog.clear()
         node.start()
         cluster.run(60)
-        assert up(node).lacks_state
+        assert up(node).lacks_snapshot
         assert "is not a member" in str(node.consensus.why_not_voting)
         assert len(caplog.records) < 10, [record.getMessage() for record in caplog.records]
         assert cluster.leader is leader

@@ -531,7 +531,7 @@ class TestApplying:
         spoil(leader, file, position=4096 + 60)
         with pytest.raises(Corrupt) as caught:
             replica.log.read(file.base)
-        replica.alarms.damage(caught.value)
+        replica.alarms.report_corruption(caught.value)
         cluster.run(0.1)
         assert replica.alarms.raised == {f"DAMAGE {file.name}"}
         assert not replica.log.quarantined

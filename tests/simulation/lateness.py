@@ -62,7 +62,7 @@ def overdue(node: Node, now: float) -> Iterator[str]:
     if replica.snapshots.is_installing:
         return
     yield from _repair(replica, now)
-    if not replica.lacks_state:
+    if not replica.lacks_snapshot:
         yield from _consensus(replica, now)
         yield from _disk(replica, now)
         yield from _maintenance(replica, now)

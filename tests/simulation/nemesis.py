@@ -562,7 +562,7 @@ class Nemesis:
 
     def _do_wipe(self) -> bool:
         """A disk dies. What comes back under the node's name counts for nothing until it is added."""
-        if self.operator.is_busy or any(node.lacks_state for node in self.cluster.nodes.values()):
+        if self.operator.is_busy or any(node.lacks_snapshot for node in self.cluster.nodes.values()):
             return False
         node = self._node()
         node.wipe()
@@ -616,7 +616,7 @@ class Nemesis:
 
     def _do_lose_files(self) -> bool:
         """A part of a directory is lost. A node that starts without it is whole; any other is replaced."""
-        if self.operator.is_busy or any(node.lacks_state for node in self.cluster.nodes.values()):
+        if self.operator.is_busy or any(node.lacks_snapshot for node in self.cluster.nodes.values()):
             return False
         node = self._node()
         lost = self.random.choice(["one", "one", *LOSSES])

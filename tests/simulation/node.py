@@ -30,7 +30,7 @@ from quorumlog.raft.base.errors import (
     EXIT_DAMAGED,
     EXIT_SYNC_FAILED,
     EXIT_TOO_OLD,
-    DamagedHardState,
+    CorruptHardState,
     Fatal,
 )
 from quorumlog.raft.base.status import Role
@@ -220,7 +220,7 @@ class Node:
         return self.process.machine
 
     @property
-    def lacks_state(self) -> bool:
+    def lacks_snapshot(self) -> bool:
         """Has its disk a log without a beginning, and no state of it?"""
         names = [path.name for path in self.disk.names if path.parent == GROUP / "log"]
         bases = [int(name[:20]) for name in names if re.fullmatch(r"\d{20}\.log", name)]
@@ -257,7 +257,7 @@ class Node:
         try:
             with self.loop.running():
                 self.process = Process(self, self.loop)
-        except (Corrupt, DamagedHardState, DirectoryRefused) as error:
+        except (Corrupt, CorruptHardState, DirectoryRefused) as error:
             return self._refused(EXIT_DAMAGED, error)
         except UnknownEntry as error:
             return self._refused(EXIT_TOO_OLD, error)

@@ -36,7 +36,7 @@ class ObservedLog(Log):
     def begin_install(self, header: SegmentHeader, state: bytes) -> Installation:
         node, last = _running_node(), header.base - 1
         is_held = self.term_at(last) == node.cluster.history.entries[last].term
-        if is_held and not node.consensus.replica.lacks_state:
+        if is_held and not node.consensus.replica.lacks_snapshot:
             node.cluster.fail(f"{node.name} installs a snapshot up to entry {last}, which its log holds")
         return super().begin_install(header, state)
 

@@ -60,11 +60,11 @@ class LocalConsensus:
         self.loop_watch = LoopWatch(self)
         self.on_applied: list[Callable[[], None]] = []
         self.is_awaited: Callable[[], bool] = lambda: False
-        self.on_taken_over: list[Callable[[], None]] = []
+        self.on_leader_ready: list[Callable[[], None]] = []
         self.on_role: list[Callable[[Role, int, str | None], None]] = []
         self.on_voting: list[Callable[[], None]] = []
         self.why_not_voting: str | None = None
-        self.lacks_state = False
+        self.lacks_snapshot = False
         self.lacks_files = False
         self.members: dict[str, Member] = {node_id: Member(node_id=node_id, peer_address="127.0.0.1:1")}
         self.told_commit_index = 0  # what a leader is said to have committed
@@ -106,7 +106,7 @@ class LocalConsensus:
         self._append(KIND_NO_OP, [b""])
         self.is_leader = True
         self._tell_applied()
-        for listener in self.on_taken_over:
+        for listener in self.on_leader_ready:
             listener()
 
     def follow(self, leader_id: str, address: str | None) -> None:
@@ -164,7 +164,7 @@ class LocalConsensus:
         """See Consensus."""
         return await self.begin(proposal, timeout_s)
 
-    def has_room(self, owner: str, size: int) -> bool:
+    def has_capacity(self, owner: str, size: int) -> bool:
         """See Consensus."""
         return True
 
@@ -226,7 +226,7 @@ class LocalConsensus:
             raise NotConfirmed("no majority confirmed the leader in time")
         return self.leader.commit_index
 
-    async def spread(self, files: Sequence[int], timeout_s: float) -> None:
+    async def replicate_files(self, files: Sequence[int], timeout_s: float) -> None:
         """See Consensus."""
 
     def take_unpublished(self) -> dict[int, int]:

@@ -117,7 +117,7 @@ def _redirect_error(call: KafkaCall) -> Exception | None:
     context = call.context
     if not context.services.runner.is_open:
         return shutting_down()
-    if context.raft_group.consensus.lacks_state or context.raft_group.consensus.lacks_files:
+    if context.raft_group.consensus.lacks_snapshot or context.raft_group.consensus.lacks_files:
         return NotConfirmed("this node is still fetching its data")
     if context.raft_group.readiness.is_stale and context.raft_group.consensus.role is not Role.LEADER:
         # The client falls back to the leader, which always serves it.

@@ -77,7 +77,7 @@ class ProduceHandler:
         consensus = self._raft_group.consensus
         if len(self._given) > _QUICK_BATCHES or not consensus.is_leader:
             return False
-        if not consensus.has_room(self._call.owner, self._size):
+        if not consensus.has_capacity(self._call.owner, self._size):
             return False
         self._outcomes = [self._checked(name, each) for name, each in self._given]
         for each in self._outcomes:
@@ -101,7 +101,7 @@ class ProduceHandler:
         await check_all_contents(checked, call.caller, self._raft_group, budget)
         self._outcomes = [*checked]
         if self._raft_group.consensus.is_leader:
-            await call.context.services.produce.has_room(call.owner, self._size)
+            await call.context.services.produce.wait_for_capacity(call.owner, self._size)
         self._propose()
 
     def _checked(self, name: str, given: Fields) -> AppendRequest | Exception:

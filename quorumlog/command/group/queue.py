@@ -151,7 +151,9 @@ def describe_queue(group: Group) -> None:
     totals = f"delayed: {queue.delayed}, dead letters: {queue.dead}, expired: {queue.expired}"
     print_info(f"open: {group.lag if rows else 'unknown'}, {totals}")
     if not rows:
-        print_info("no worker has joined yet: the first one decides which topics the queue reads, and from where")
+        print_info(
+            "no worker has joined yet: the first one decides which topics the queue reads, and from where"
+        )
     if not queue.dead_letters:
         print_info("no dead-letter topic: failed jobs are retried indefinitely")
     if queue.paused_for_ms != 0:

@@ -41,7 +41,7 @@ class ClassicManager:
         self._usage: dict[str, tuple[int, int]] = {}  # members and bytes of each, as of its last change
         self._checked: dict[str, object] = {}  # each one's state at the last check for replaced topics
         self._awake = Signal()
-        raft_group.consensus.on_taken_over.append(self._awake.fire)
+        raft_group.consensus.on_leader_ready.append(self._awake.fire)
 
     @property
     def is_ready(self) -> bool:
