@@ -1,4 +1,4 @@
-"""Applier: applies committed entries to the state machine, in order, a bounded amount per tick."""
+"""Applies committed entries to the state machine, in order, a bounded amount per tick."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quorumlog.storage.sealable import Sealable
 
 ENTRIES_PER_TICK_MAX: Final = 64  # an entry may hold thousands of commands; the loop must not stall
 COMMANDS_PER_TICK_MAX: Final = 1024
-APPLY_S: Final = 0.02  # how long applying waits at most for the reply to the leader to go first
+APPLY_S: Final = 0.02  # the longest that applying is deferred, so that the reply to the leader is sent first
 REPAIR_POLL_S: Final = 0.1  # how often to retry an entry in a quarantined segment
 
 
@@ -36,7 +36,7 @@ class Applier:
         self.on_applied: list[Callable[[], None]] = []
         self.on_replayed: Callable[[int], None] = lambda time_ms: None  # the log's time at this node's start
         self.waits_for_repair = False
-        self.has_unreported = False  # the listeners have yet to hear of applied entries
+        self.has_unreported = False  # the listeners have not been notified of the applied entries yet
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._machine = context.machine

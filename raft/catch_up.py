@@ -1,4 +1,4 @@
-"""CatchUpReader: reads the entries that a leader sends, without blocking the event loop on old segments."""
+"""Reads the entries that a leader sends, without blocking the event loop on old segments."""
 
 from __future__ import annotations
 

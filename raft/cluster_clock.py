@@ -1,4 +1,4 @@
-"""ClusterClock: the time of a leader's entries. The wall clock of a minority does not affect it."""
+"""The clock that timestamps a leader's entries. The wall clocks of a minority do not affect it."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 
 TOLERANCE_MS: Final = 1_000  # clocks that differ by less agree; it covers the delay of a reply
-HEARD_S: Final = 10.0  # the clock of a voter counts for so long
-CHECK_S: Final = 0.1  # so long an agreement holds without another look at the voters
+HEARD_S: Final = 10.0  # how long a voter's clock reading is valid
+CHECK_S: Final = 0.1  # how long an agreed time is reused before the voters' clocks are compared again
 
 
 class ClusterClock:

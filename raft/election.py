@@ -32,11 +32,11 @@ STICKY: Final = 0.7  # heartbeats reach voters at different moments: the first t
 LOST_S: Final = (0.02, 0.12)
 # A node that has just started or reconnected assumes there is no leader if it hears none within this time.
 FOUND_S: Final = (0.05, 0.15)
-# A node whose deadline has passed may only have slept: first it reads the waiting messages, and then its
-# second look has to come in time.
+# A node whose deadline has passed may only have been paused. It first reads the waiting messages, and then
+# checks again; that check must not be late too.
 RECHECK_S: Final = 0.02
 STALLED_S: Final = 0.1
-RETRY: Final = 0.5  # of an election timeout: how soon to ask again after a refusal
+RETRY: Final = 0.5  # fraction of an election timeout after which a refused PreVote is repeated
 
 
 class Election:
@@ -88,7 +88,7 @@ class Election:
             self._engine.hasten_election(*FOUND_S)
 
     def deadline(self) -> float:
-        """Return when to ask for an election, if no leader is heard before."""
+        """Return when to start a PreVote, unless a leader is heard before."""
         return self._engine.election_deadline()
 
     def tick(self, now: float) -> None:
@@ -254,7 +254,7 @@ class Voting:
 LATE_S: Final = 0.05  # less is ordinary, and covered by the timeouts as they are
 HALF_LIFE_S: Final = 5.0
 ALARM_S: Final = 0.2  # of extension: a heartbeat was a whole interval late
-TIMEOUTS_MAX: Final = 2  # election timeouts become longer by at most so many of the longest one
+TIMEOUTS_MAX: Final = 2  # the largest extension, in multiples of the longest election timeout
 
 
 class AdaptiveTimeout:

@@ -40,7 +40,8 @@ class Ticker:
 
     def wake_from_a_thread(self) -> None:
         """As `wake`, from any thread."""
-        with contextlib.suppress(RuntimeError):  # the loop is closed: a reader of a closed log met damage
+        # The loop is closed: a reader of a closed log found corruption.
+        with contextlib.suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self.wake)
 
     def arm(self, deadline: float) -> None:
@@ -53,7 +54,7 @@ class Ticker:
             return
         if self._timer is not None:
             self._timer.cancel()
-        # In whole steps: a timer that comes a moment too early would be armed, and come, again and again.
+        # Round up: a timer that fired slightly early would be rearmed in a busy loop.
         delay_s = TIMER_S * math.ceil((deadline - now) / TIMER_S)
         self._timer_at = deadline
         self._timer = self._loop.call_later(delay_s, self._on_timer)
@@ -122,7 +123,7 @@ class ThreadWorker:
 
 POLL_S: Final = 0.1
 BLOCKED_S: Final = 1.0  # longer than the longest election timeout: the others have replaced a leader by then
-# The alarm ends after so long without a wake that was half as late: Prometheus looks every 15 s.
+# The alarm clears after this long without a delay of half that limit. Prometheus scrapes every 15 s.
 CALM_S: Final = 30.0
 
 

@@ -109,7 +109,7 @@ class Follower:
         return match is not None and self._is_current(match) and self._acknowledge(match)
 
     def report_waiters(self) -> None:
-        """Tell the leader now that a reader waits here for the commit index."""
+        """Tell the leader now that a reader on this node waits for the commit index."""
         match = self._match
         if match is not None and self._is_current(match) and not self.reported_waiters:
             self._acknowledge(match, always=True)

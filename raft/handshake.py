@@ -1,4 +1,4 @@
-"""Handshake: identifies this node when a session begins, and decides which peers it refuses."""
+"""Identifies this node when a session begins, and decides which peers it refuses."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Handshake:
     def __init__(self, context: ReplicaContext, exchange: ConfirmationExchange) -> None:
         self._context = context
         self._exchange = exchange
-        self._seen_empty: dict[str, bytes] = {}  # by member: its last directory that came without a log
+        self._seen_empty: dict[str, bytes] = {}  # by member: the id of its last directory that had no log
 
     def identity(self) -> PeerIdentity:
         """Return this node's identity."""
@@ -63,7 +63,8 @@ class Handshake:
         if (verdict := self._exchange.confirmations.why_refuse(identity)) is not None:
             return verdict
         if context.snapshot_loader.is_lost:
-            return None  # it does not know the members, and takes nothing from a peer that it cannot check
+            # It does not know the members, so it accepts nothing from a peer that it cannot check.
+            return None
         engine, raft_log = context.engine, context.raft_log
         # The only voter knows as much as a leader, even before it has elected itself.
         me = context.config.node_id
@@ -86,7 +87,7 @@ class Handshake:
         ):  # a lost state had the real first one
             return birth_id_of(machine.origin, context.members.first)
         if machine.membership and not context.snapshot_loader.is_lost:
-            return b""  # a state of the first release: see _is_unproved_voter
+            return b""  # a snapshot of the first release: see _is_unproved_voter
         is_only_restored = bool(machine.origin) and context.engine.term == 0
         if context.hard_state.voter and context.raft_log.last_index and not is_only_restored:
             return birth_id_of(machine.origin, context.config.directory_id)

@@ -48,7 +48,7 @@ _DIRECTORY: Final = struct.Struct("<16sQ16s")
 _VOTER: Final = 1
 _FORGOTTEN: Final = 2
 _CRC: Final = struct.Struct("<I")
-# Files with space of their own, made while there is some. A message may raise the term and get a vote: two.
+# Files that are preallocated while there is disk space. One message may need two: a new term and a vote.
 SPARES: Final = 2
 SPARE_BYTES: Final = 4096
 
@@ -117,8 +117,8 @@ class HardState:
     def __init__(self, files: FileSystem, path: Path, directory_id: bytes, *, is_new: bool) -> None:
         """Read `path`; a new directory's is written.
 
-        Raises CorruptHardState if it is unreadable, another directory's, or missing and not new; StaleDirectory;
-        NoSpace or SyncFailed.
+        Raises CorruptHardState if it is unreadable, another directory's, or missing and not new. Also raises
+        StaleDirectory, NoSpace or SyncFailed.
         """
         self.files = files
         self.path = path
@@ -145,7 +145,7 @@ class HardState:
             self._write(self.term, self.vote, self.voter)
 
     def save(self, term: int, vote: str | None) -> None:
-        """Make term and vote durable, then take them over. Raises NoSpace, SyncFailed."""
+        """Make term and vote durable, then adopt them. Raises NoSpace, SyncFailed."""
         assert term >= self.term, f"the term would fall from {self.term} to {term}"
         assert term > self.term or self.vote in (None, vote), f"second vote in term {term}"
         assert vote is None or self.voter, f"a vote in term {term} by a directory that may not vote yet"
@@ -212,7 +212,7 @@ class HardState:
 
     def _make_spare(self, path: Path) -> None:
         try:
-            # One that an earlier process left is not emptied: its space might not come back.
+            # Keep the space of a file that an earlier process left: it might not be available again.
             file = self.files.open(path, create=not self.files.exists(path))
             file.allocate(0, SPARE_BYTES)
             file.fsync()

@@ -26,11 +26,10 @@ from quorumlog.storage.frame import Frame
 
 logger = logging.getLogger(__name__)
 
-# A new commit index travels with the next entry, which in a busy time goes out in the same tick. Otherwise it
-# goes out alone: at once if a caller waits for it there, so that readers at all nodes are served at about the
-# same time; else a little later, since an entry may come.
+# A new commit index is piggybacked on the next entry. Without one it is sent alone: at once if a reader waits
+# on that follower, so that all nodes serve readers at about the same time; otherwise after this delay.
 LAZY_PUSH_S: Final = 0.01
-SINGLE_NODE_S: Final = 0.9  # how much later a leader without peers does the work that goes with a heartbeat
+SINGLE_NODE_S: Final = 0.9  # a leader without peers does its heartbeat work this much later
 
 # Looking up a member of an enum is slow in Python 3.11.
 _MATCHED: Final = AppendReply.MATCHED
@@ -54,7 +53,7 @@ class Leader:
         self.heartbeat_at = 0.0
         self._catch_up = CatchUpReader(context)
         self._heartbeat_s = context.config.heartbeat_s
-        self._next_push_at = math.inf  # when a commit index goes out without entries
+        self._next_push_at = math.inf  # when to send a commit index without entries
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._network = context.host.network
@@ -118,7 +117,7 @@ class Leader:
             return
         if progress.counted or not self._members.is_learner(peer_id):
             progress.restart()
-        else:  # from entry 1 it would seem to have nothing, and to need a state
+        else:  # starting from entry 1, it would appear to need a snapshot
             self.progress[peer_id] = Progress(self._raft_log.last_index)
 
     # The peers' progress ---------------------------------------------------------------------
@@ -326,7 +325,7 @@ class Leader:
         return now >= self.heartbeat_at and now >= self.heartbeat_deadline()
 
     def push_deadline(self) -> float:
-        """Return when a new commit index has to go out, unless an entry carries it before."""
+        """Return when a new commit index must be sent, unless an entry carries it earlier."""
         return math.inf if self.is_silent else self._next_push_at
 
     def send(self, now: float, *, confirm: bool = False) -> None:
@@ -382,7 +381,7 @@ class Leader:
                 if progress.commit_sent == commit_index:
                     continue  # it has been sent all that there is
                 if not progress.awaited and now < (push_at := self._push_at(progress, now)):
-                    next_push = min(next_push, push_at)  # until then an entry may take the commit index along
+                    next_push = min(next_push, push_at)  # until then an entry may carry the commit index
                     continue
             if peer_id in self._sessions and self._network.has_capacity(peer_id):
                 self._send_to(peer_id, progress, now)
@@ -432,7 +431,7 @@ class Leader:
             previous = progress.next - 1
             try:
                 message = self._catch_up.next_message(peer_id, progress.next)
-            except Corrupt as error:  # heartbeats go on
+            except Corrupt as error:  # heartbeats continue
                 self._alarms.report_corruption(error)
                 break
             if message is None:

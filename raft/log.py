@@ -111,7 +111,7 @@ class Draft:
     kind: int
     parts: Sequence[Buffer]
     size: int  # of the parts together
-    rolls: bool = False  # it starts a segment, even if the active one has room
+    rolls: bool = False  # it starts a segment, even if the active one is not full
 
 
 class RaftLog:
@@ -200,7 +200,7 @@ class RaftLog:
         size = count = 0
         for frame in self._recent.starting_at(index):
             if count and (size + frame.size > max_bytes or frame.starts_segment):
-                break  # one segment's start per message: the receiver asks for room for one
+                break  # at most one new segment per message: the receiver reserves space for one
             buffers.append(frame.header)
             buffers.extend(frame.parts)
             size += frame.size

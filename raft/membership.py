@@ -74,7 +74,7 @@ class Members:
     """
 
     def __init__(self, initial: Mapping[str, str]) -> None:
-        """`initial`: node id -> peer address, as the configuration file says; all of them vote."""
+        """`initial` maps node ids to peer addresses, from the configuration file. All are voters."""
         self._initial = Configuration(
             0,
             _numbered([Member(node_id=name, peer_address=initial[name]) for name in sorted(initial)]),
@@ -94,7 +94,7 @@ class Members:
         }
 
     def restore(self, base: int, state: bytes) -> None:
-        """Begin with the configuration in the state as of `base - 1` (empty: the configuration file's)."""
+        """Start from the membership of the snapshot at `base`; if that is empty, from the configured one."""
         self.current = decode(base - 1, state) if state else self._initial
         self._configurations = [self.current]
         self.first = b""

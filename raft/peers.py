@@ -23,7 +23,7 @@ class Peers:
         hard_state: HardState,
         feature_level: int,
     ) -> None:
-        """`feature_level`: the highest that this node knows."""
+        """`feature_level` is the highest that this node supports."""
         self.sessions: dict[str, int] = {}
         identity = PeerIdentity(directory_id, hard_state.term, feature_level=feature_level)
         self.identities = {node_id: identity}
@@ -34,11 +34,11 @@ class Peers:
 
     @property
     def common_feature_level(self) -> int:
-        """The highest feature level that this node and all peers with a session know."""
+        """The highest feature level that this node and all connected peers support."""
         return min(identity.feature_level for identity in self.identities.values())
 
     def feature_level(self, peer_id: str) -> int:
-        """Return the highest feature level that a peer knows; 0: it has no session."""
+        """Return the highest feature level that a peer supports; 0 if it has no session."""
         identity = self.identities.get(peer_id)
         return identity.feature_level if identity is not None else 0
 

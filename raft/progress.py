@@ -20,7 +20,7 @@ from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.snapshot import SnapshotFile
 
 WINDOW_BYTES_MAX: Final = 8 << 20  # sent and not yet durable there: about 60 ms of a fast disk
-LOST_HEARTBEATS: Final = 10  # a session loses nothing, but a slow link may take so long for a piece
+LOST_HEARTBEATS: Final = 10  # a session loses nothing, but a chunk may take this long on a slow link
 BATCH_BYTES_MAX: Final = 512 << 10  # per message: 1 MiB messages were slower than 256 KiB in a prototype
 
 
@@ -43,7 +43,7 @@ class SnapshotProgress:
     """
 
     def __init__(self, header: SegmentHeader, source: SnapshotFile) -> None:
-        self.header = header  # of the segment that the state begins
+        self.header = header  # of the segment at which the snapshot begins
         self.source = source
         self.wanted: int | None = None  # position of the piece to send; None: wait for a reply
         self._in_flight = -1  # position of the piece that was sent last
@@ -85,7 +85,7 @@ class Progress:
         self.counted = 0
         self.next = last_index + 1
         self.commit_sent = 0
-        self.push_at: float | None = None  # when a new commit index goes out without entries
+        self.push_at: float | None = None  # when to send a new commit index without entries
         self.awaited = False  # does a caller there wait for it?
         self.round_seen = 0  # newest round that the peer echoed: evidence for reads
         self.heard_at = -math.inf  # when it replied last
@@ -93,7 +93,8 @@ class Progress:
         self.clock_read_at = -math.inf
         self.voter = False  # in this session: is its directory one that votes?
         self.lacks_files = False  # are older segments or archive files on their way to it?
-        self.catch_up_target = math.inf  # match must come so far to show that it keeps up; inf: not known yet
+        # `match` must reach this to show that the peer keeps up; inf: not known yet.
+        self.catch_up_target = math.inf
         self.snapshot: SnapshotProgress | None = None  # in state snapshot, if it can be read
         self._awaiting_probe = False
         self._in_flight: deque[tuple[int, int]] = deque()  # (last index of a message, bytes)

@@ -69,7 +69,8 @@ class PendingProposal:
     def resolve(self, outcome: Outcome) -> None:
         if not self.done:
             self.done = True
-            self.proposal = _RELEASED  # its bytes are not kept until the deadline that stands in a heap
+            # Release its bytes now: the deadline heap keeps this object until it expires.
+            self.proposal = _RELEASED
             self.resolve_with(outcome)
 
 

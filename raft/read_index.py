@@ -105,7 +105,7 @@ class Reads:
             return False
         number = self._leader.next_round
         self._round = Round(number, self._raft_log.commit_index, self._engine.term, self._take())
-        self._finish_round()  # alone, a node is its own majority
+        self._finish_round()  # a sole voter is its own majority
         return self._round is not None
 
     @property
@@ -126,7 +126,7 @@ class Reads:
 
         def answer(outcome: ReadOutcome) -> None:
             index = 0 if isinstance(outcome, RaftError) else outcome
-            # By another session it could pass for the answer to a later request of a restarted peer.
+            # In another session it could be taken for the reply to a restarted peer's later request.
             if (self._engine.term, self._sessions.get(peer_id)) == (term, session):
                 reply = ReadIndexReply(request=request, index=index)
                 self._network.send(peer_id, PeerMessage(term=term, read_index_reply=reply))

@@ -25,7 +25,7 @@ class Part(Protocol):
 
 
 def tick_due(parts: Iterable[Part], now: float) -> None:
-    """Call the parts whose deadline has come, and no others."""
+    """Tick the parts that are due."""
     for part in parts:
         if part.deadline() <= now:
             part.tick(now)
@@ -47,7 +47,8 @@ class Schedule:
         self.parts: dict[str, Part] = {}
         self.on_full_tick: list[Callable[[], None]] = []
         self._poll_at = 0.0
-        self._is_busy = False  # ticks come faster than POLL_S: the next look asks the parts for deadlines
+        # Ticks are less than POLL_S apart: the next full tick reads the parts' deadlines.
+        self._is_busy = False
         self._announced_at = math.inf  # the deadline that was returned last
 
     def deadline(self, only: Sequence[str] = ()) -> float:
@@ -62,7 +63,7 @@ class Schedule:
         return deadline
 
     def late_s(self, now: float) -> float:
-        """Return how late a tick comes that begins now."""
+        """Return how late a tick is that begins now."""
         return now - self._announced_at
 
     def request_full_tick(self) -> None:
@@ -80,7 +81,7 @@ class Schedule:
 
     def end_full_tick(self, names: Sequence[str], now: float) -> None:
         """Call the remaining parts that are due, and then the listeners."""
-        self._poll_at = now + POLL_S  # before: a part may ask for another look
+        self._poll_at = now + POLL_S  # first, since a part may request another full tick
         self.tick_parts(names, now)
         for listener in self.on_full_tick:
             listener()

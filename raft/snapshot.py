@@ -67,7 +67,7 @@ class SnapshotSender:
         """Start a transfer, send the next chunk, or with a heartbeat ask how much has arrived."""
         snapshot = progress.snapshot
         if snapshot is None and progress.state is State.SNAPSHOT and not heartbeat:
-            return  # the state could not be read
+            return  # the snapshot could not be read
         try:
             if snapshot is None or snapshot.header.base < self._log.first_index:
                 snapshot = self._open(self._base_for(peer_id, progress))
@@ -187,7 +187,7 @@ class SnapshotReceiver:
         self._found_snapshot = found_snapshot
         self._incoming: Incoming | None = None
         self._installation: Installation | None = None
-        self._restore: Callable[[], None] | None = None  # of the state that is being installed
+        self._restore: Callable[[], None] | None = None  # of the snapshot that is being installed
         self._waits_for_space = False  # to finish an install that has replaced the log
         self._poll_at = 0.0
 

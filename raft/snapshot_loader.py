@@ -26,7 +26,7 @@ from quorumlog.storage.format import KIND_MEMBERSHIP
 logger = logging.getLogger(__name__)
 
 WHY_NOT_VOTING: Final = "its snapshots are lost: waiting for a copy from a peer"
-SEARCHED_SEGMENTS: Final = 2  # for members, from the log's end: all of a long log takes minutes
+SEARCHED_SEGMENTS: Final = 2  # searched for a membership, newest first; a whole log can take minutes
 
 
 class SnapshotLoader:
@@ -43,7 +43,7 @@ class SnapshotLoader:
         self._log = raft_log.log
         self._members = raft_log.members
         self._machine = machine
-        self._lost: SnapshotLost | None = None  # by the last look
+        self._lost: SnapshotLost | None = None  # set if the last search found none
         self.is_lost = False
 
     def restore(self) -> None:

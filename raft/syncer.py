@@ -17,8 +17,8 @@ from quorumlog.storage.log import PendingSync
 logger = logging.getLogger(__name__)
 
 INTERVAL_S: Final = 1.0  # of the policy `interval`
-# The file says how far it is durable one sync late. When nothing comes for so long, one more sync says the
-# rest, so that damage to the newest entries differs from a torn tail.
+# A segment's watermark lags one fsync behind. After this idle time one more fsync updates it, so that
+# recovery can tell corruption of the newest entries from a torn tail.
 IDLE_S: Final = 0.5
 
 

@@ -116,7 +116,7 @@ class Transfer:
         if peer_id == self._engine.leader_id and self._members.is_voter(self._node_id):
             logger.info("term %d: %s is transferring leadership to this node", self._engine.term, peer_id)
             self.campaign_term = self._engine.term + 1
-            self._engine.campaign_now()  # a heartbeat may come with the same packet
+            self._engine.campaign_now()  # a heartbeat may arrive in the same packet
 
     def _tell(self, attempt: Attempt, now: float) -> None:
         progress = self._leader.progress.get(attempt.target)

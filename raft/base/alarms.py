@@ -1,4 +1,4 @@
-"""Alarms: the problems of this node that an operator must know about. Its status lists them."""
+"""The problems of this node that need an operator's attention. Its status lists them."""
 
 from __future__ import annotations
 

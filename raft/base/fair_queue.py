@@ -55,11 +55,11 @@ class FairQueue(Generic[_Item]):
 
     @property
     def first(self) -> _Item:
-        """The item that pop() takes out next."""
+        """The item that pop() removes next."""
         return self._queues[self._next_owner()][0]
 
     def pop(self) -> _Item:
-        """Take the next item out."""
+        """Remove and return the next item."""
         owner = self._next_owner()
         queue = self._queues[owner]
         item = queue.popleft()

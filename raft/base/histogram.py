@@ -1,11 +1,11 @@
-"""Histogram: durations, counted in buckets. Adding one is cheap."""
+"""A histogram of durations with fixed buckets."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from typing import Final
 
-# Seconds, upper ends: from a local fdatasync to a duration that needs a look.
+# Upper bounds in seconds, from a local fdatasync to a duration that indicates a problem.
 BOUNDS_S: Final = (
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0,
 )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Machine: the interface of the state machine that a replica feeds. node/machine implements it."""
+"""The interface of the replicated state machine. node/machine implements it."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ class Machine(Protocol):
 
     @property
     def feature_level(self) -> int:
-        """Which entries the log may have; 0: it has no command yet. Part of the state."""
+        """The log's replicated feature level; 0 before its first command."""
 
     @property
     def newest_feature_level(self) -> int:
-        """The highest level that this build knows."""
+        """The highest feature level that this build supports."""
 
     @property
     def sync_policy(self) -> int:
@@ -55,18 +55,18 @@ class Machine(Protocol):
 
     @property
     def log_start(self) -> int:
-        """Base of the first segment that retention keeps, by agreement; 0: all. Part of the state."""
+        """The base of the first segment that retention keeps; 0 keeps all. Replicated."""
 
     def may_archive(self, origin: tuple[int, int]) -> bool:
         """Return whether a future entry can still refer to an archive file with that origin."""
 
     @property
     def membership(self) -> bytes:
-        """Payload of the newest membership entry that was applied, or empty. Part of the state."""
+        """The payload of the newest applied membership entry, or empty. Replicated."""
 
     @property
     def birth_id(self) -> bytes:
-        """Identifies this cluster among all of its name; empty: not known yet. Part of the state."""
+        """The cluster's unique id; empty until it is known. Replicated."""
 
     @property
     def origin(self) -> bytes:

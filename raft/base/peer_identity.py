@@ -1,4 +1,4 @@
-"""PeerIdentity: how a node identifies itself when a session begins."""
+"""How a node identifies itself when a session begins."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class PeerIdentity:
     configuration: int = 0  # raft index of the newest configuration in its log, committed or not
     incarnation: int = 0  # which process on that directory; see hard_state.py
     durable_index: int = 0  # last entry that was durable in its log when the session began
-    feature_level: int = 1  # the highest that it knows
-    birth_id: bytes = b""  # its cluster among all of that name, or the origin; empty: it does not know yet
+    feature_level: int = 1  # the highest that it supports
+    birth_id: bytes = b""  # the unique id of its cluster, or the origin; empty if not known yet
     logged_birth_id: bytes = b""  # by its log, which may not be committed; see handshake.py
     is_voter: bool | None = False  # by its own log (Members.is_settled_voter); None: an older release

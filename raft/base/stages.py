@@ -35,11 +35,11 @@ class EntryTimes:
     """When an entry reached each stage, in seconds of the leader's monotonic clock; 0: that was not seen."""
 
     appended_s: float = 0.0  # it is in the leader's log, on its way to the disk and to the peers
-    # By node, the leader included: it is there as durably as the policy asks.
+    # By node, the leader included: when it held the entry as durably as the sync policy requires.
     held_s: dict[str, float] = field(default_factory=dict)
     committed_s: float = 0.0  # a majority holds it
     applied_s: float = 0.0
-    queued_s: float = 0.0  # its first command came
+    queued_s: float = 0.0  # its first command was queued
 
 
 _MEASURE_COUNT: Final = 32  # entries at a time: that costs a write a third of measuring each at once
@@ -78,7 +78,7 @@ class Stages:
         self.newest = None
 
     def appended(self, index: int, queued_s: float, now: float) -> None:
-        """An entry was appended from `now` on; its first command came at `queued_s`."""
+        """Record that an entry was appended at `now`, and its first command queued at `queued_s`."""
         self._appended[index] = self.newest = EntryTimes(now, {}, 0.0, 0.0, queued_s)
 
     def held(self, node_id: str, index: int, now: float) -> None:

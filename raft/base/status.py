@@ -44,8 +44,8 @@ class PeerState:
     match_index: int
     refused: str = ""  # why this node refused its last session; empty: it did not
     http_address: str = ""  # from its last Hello; empty: it serves nothing over HTTP, or is not known
-    feature_level: int = 0  # the highest that it knows; 0: it has no session now
-    login_address: str = ""  # from its last Hello; empty: it takes no passwords, or is not known
+    feature_level: int = 0  # the highest that it supports; 0 without a session
+    login_address: str = ""  # from its last Hello; empty if it has none, or it is unknown
     kafka_addresses: str = ""  # from its last Hello, with commas; empty: it has no Kafka listener
     kafka_rack: str = ""
     external_address: str = ""  # from its last Hello; empty: it has none
@@ -58,7 +58,7 @@ class ScrubStatus:
     bytes_done: int  # of the current walk; 0: there is none
     bytes_total: int  # of sealed log files; 0: there is no walk
     walks: int  # finished since the node started
-    found: int  # damaged files that they found
+    found: int  # corrupt files that they found
     overdue_s: float = 0.0  # since a walk should have completed
 
 

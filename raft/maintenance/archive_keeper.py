@@ -20,7 +20,7 @@ from quorumlog.storage.archive.archive import archive_file
 logger = logging.getLogger(__name__)
 
 POLL_S: Final = 1.0
-WANTED_S: Final = 30.0  # a leader that wants files to be held says so again and again
+WANTED_S: Final = 30.0  # a leader repeats its request while it needs the files
 _READ_FILES: Final = 256  # in one job of the worker, which also seals segments
 
 
@@ -47,7 +47,7 @@ class ArchiveKeeper:
         self._unpublished: dict[int, int] = {}  # at any node, by topic id: the entry that the files replace
 
     def deadline(self) -> float:
-        """Return when to look again."""
+        """Return when the next check is due."""
         return self._poll_at
 
     def tick(self, now: float) -> None:

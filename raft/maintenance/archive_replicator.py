@@ -17,8 +17,8 @@ from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 
 ASK_S: Final = 0.5
-# With a majority: so long it waits for the other connected nodes. Later they answer no reads of these records
-# until they have the files.
+# Once a majority has the files, wait this long for the other connected nodes. After that they cannot serve
+# these records until they have fetched the files.
 PATIENCE_S: Final = 10.0
 
 
@@ -58,11 +58,11 @@ class ArchiveReplicator:
         self._poll_now()
 
     def deadline(self) -> float:
-        """Return when to ask the others again."""
+        """Return when to repeat the request."""
         return self._ask_at if self._replication is not None else math.inf
 
     def tick(self, now: float) -> None:
-        """Ask the others; end when they have the files, or the time is up."""
+        """Repeat the request; finish when the peers have the files, or on timeout."""
         replication = self._replication
         if replication is None:
             return

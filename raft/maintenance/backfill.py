@@ -39,7 +39,7 @@ class Backfiller:
         self._clock = context.host.clock
         self._is_installing = is_installing
         self._runner = ScriptRunner(context, self._ended)
-        self._backfill: Backfill | None = None  # what has come so far
+        self._backfill: Backfill | None = None  # the segments received so far
         self._next_at = -math.inf
         self._is_stopped = False
 
@@ -52,7 +52,7 @@ class Backfiller:
         """Return when to give up on a peer, or to begin."""
         if self._runner.is_running or self._is_stopped:
             return self._runner.deadline()
-        if not self._context.lacks_files:  # retention has passed what was still to come
+        if not self._context.lacks_files:  # retention has deleted the segments that were still missing
             return math.inf if self._backfill is None else -math.inf
         return self._next_at
 
@@ -63,7 +63,7 @@ class Backfiller:
             self._runner.begin(self._complete() if self._context.lacks_files else self._give_up())
 
     def peer_connected(self) -> None:
-        """Ask again: the new peer may have them."""
+        """Retry, since the new peer may have the missing segments."""
         self._next_at = -math.inf
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
@@ -78,7 +78,7 @@ class Backfiller:
     def _complete(self) -> Script:
         """Fetch a run of segments, and let the log begin with it."""
         backfill = self._backfill
-        # Retention may have passed the oldest one: what comes before it is gone everywhere.
+        # Retention may have passed the oldest one; then no node has the segments before it.
         is_late = backfill is not None and backfill.oldest.base < self._context.machine.log_start
         if backfill is None or backfill.joins != self._log.first_index or is_late:
             yield from self._give_up()
@@ -96,7 +96,7 @@ class Backfiller:
             if self._log.open_offset_index(base).is_before_snapshot:
                 self._log.report_missing_snapshot(
                     next_base
-                )  # its peer went away, or lacked it: the repairer asks all
+                )  # its peer disconnected or lacked it: the repairer tries all peers
         return True
 
     def _give_up(self) -> Script:

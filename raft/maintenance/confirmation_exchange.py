@@ -19,7 +19,7 @@ from quorumlog.raft.maintenance.confirmations import Confirmations, Record, enco
 
 logger = logging.getLogger(__name__)
 
-BROADCAST_S: Final = 1.0  # how often a leader tells the others
+BROADCAST_S: Final = 1.0  # how often a leader sends them to its peers
 
 
 class ConfirmationExchange:

@@ -83,7 +83,7 @@ class Confirmations:
     """
 
     def __init__(self, own_directory_id: bytes) -> None:
-        self._own = own_directory_id  # only others can say what this node may not forget
+        self._own = own_directory_id  # only peers can attest what this node must still have
         self._records: dict[bytes, Record] = {}
         self.forgotten: dict[bytes, Verdict] = {}  # by directory id
         self.is_urgent = False  # a directory or an incarnation is not on disk yet

@@ -51,7 +51,7 @@ class DiskWatch:
         return self._syncer.busy_s(self._clock()) >= self._limit_s
 
     def deadline(self) -> float:
-        """Return when to look again: at half the limit, and then often, while the alarm is raised."""
+        """Return when the next check is due: at half the limit, and frequently while the alarm is raised."""
         if Alarm.DISK_STALLED in self._alarms.raised or self._leader.is_silent:
             return self._poll_at
         return self._syncer.began + self._limit_s / 2 if self._syncer.busy else math.inf

@@ -24,7 +24,7 @@ from quorumlog.raft.maintenance.segment_server import SegmentServer
 from quorumlog.raft.schedule import Part
 from quorumlog.storage.log import Log
 
-POLL_S: Final = 1.0  # each sync looks, too
+POLL_S: Final = 1.0  # each fsync checks it, too
 
 
 class DirectoryWatch:
@@ -35,7 +35,7 @@ class DirectoryWatch:
         self._poll_at = 0.0
 
     def deadline(self) -> float:
-        """Return when to look again."""
+        """Return when the next check is due."""
         return self._poll_at
 
     def tick(self, now: float) -> None:
@@ -86,7 +86,7 @@ class Maintenance:
         return self.sealer.busy or self.retention.busy
 
     def peer_connected(self) -> None:
-        """Ask for files again: the new peer may have them."""
+        """Retry fetching files, since the new peer may have them."""
         self.repairer.peer_connected()
         self.backfiller.peer_connected()
 
@@ -96,7 +96,7 @@ class Maintenance:
         self.segment_server.on_request(peer_id, session, request)
 
     def on_held(self, peer_id: str, message: FilesHeld) -> None:
-        """Take a peer's report of its archive files."""
+        """Handle a peer's report of its archive files."""
         self.archive_replicator.on_held(peer_id, message)
         self.archive_keeper.on_held(message)
 

@@ -60,7 +60,7 @@ class Repairer:
         self._file: SealedFile | None = None
         self._copy: Copy | None = None
         self._not_before: dict[SealedFile, float] = {}
-        self._given_up: set[SealedFile] = set()  # no peer has them, and the log says so
+        self._given_up: set[SealedFile] = set()  # no peer has them; this was logged
         self._report_after: dict[SealedFile, int] = {}  # by missing file: the entry to apply first
         self._is_stopped = False
 
@@ -93,7 +93,7 @@ class Repairer:
             self._begin(now)
 
     def peer_connected(self) -> None:
-        """Ask again: the new peer may have a good copy."""
+        """Retry, since the new peer may have an intact copy."""
         self._not_before.clear()
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:

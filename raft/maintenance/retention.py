@@ -27,9 +27,9 @@ logger = logging.getLogger(__name__)
 CHECK_S: Final = 1.0
 PATIENCE_S: Final = 30.0
 HEARD_S: Final = 1.0  # a peer that answered so lately is connected
-# The retention clock gains this part of the passing time on a clock that jumped ahead: an hour takes ten
-# hours, in which the clock may be set right. A machine that was suspended looks the same; that only delays
-# what is to go.
+# After the wall clock jumps ahead, the retention clock catches up at this fraction of elapsed time. A jump of
+# one hour takes ten, in which the clock can be corrected. A suspended machine looks the same, which only
+# delays deletions.
 CATCH_UP: Final = 0.1
 
 
@@ -91,8 +91,8 @@ class Retention:
         self._alarms = context.alarms
         self._leader = leader
         self.clock = RetentionClock(host.clock, cluster_clock.now_ms, cluster_clock.reached_ms)
-        self.time_ms = 0  # of the retention clock, at the last look
-        self._log_time_ms = 0  # at the last look
+        self.time_ms = 0  # of the retention clock, at the last check
+        self._log_time_ms = 0  # at the last check
         self._next_check = host.clock()
         self._waiting_since: float | None = None
         self._drop: Drop | None = None
@@ -103,7 +103,7 @@ class Retention:
         return self._drop is not None
 
     def deadline(self) -> float:
-        """Return when to look again."""
+        """Return when the next check is due."""
         return self._next_check
 
     def tick(self, now: float) -> None:

@@ -23,8 +23,8 @@ from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
 from quorumlog.storage.quarantine import SealedFile
 
 REPLY_S: Final = 5.0  # for one piece: the peer may have to verify 16 MiB for it
-# So many pieces are under way to a new node: 120 MB/s if a reply takes 100 ms. Heartbeats wait behind them,
-# so a voter asks for one at a time.
+# Chunks in flight to a new node: 120 MB/s at a round trip of 100 ms. Heartbeats queue behind them, so a voter
+# requests one at a time.
 LEARNER_CHUNKS: Final = 24
 FILE_BYTES_MAX: Final = 4 << 30  # no file of a segment is larger: a position is a u32
 
@@ -92,7 +92,7 @@ class ScriptRunner:
         return self._deadline if self._sessions.get(request.peer_id) == request.session else -math.inf
 
     def tick(self, now: float) -> None:
-        """Give up on a peer that does not answer."""
+        """Give up on a peer that does not respond."""
         if now >= self.deadline():
             self._advance(None)
 
@@ -208,7 +208,7 @@ class ScriptRunner:
             position += len(data)
             if following is not None and position == size:
                 self._ask(peer_id, session, FetchSegment(base=following.base, file=_KINDS[following.suffix]))
-            # Pieces that are here go to the worker together: a hand-over costs as much as a write.
+            # Pass all received chunks to the worker together: a thread switch costs as much as a write.
             if position == size or self._chunks.get((peer_id, session, base, kind, position)) is None:
                 yield partial(copy.write, *unwritten)
                 unwritten.clear()

@@ -80,7 +80,7 @@ class Scrubber:
         self._clock = context.host.clock
         self._bytes_per_s = config.scrub_bytes_per_s
         self._period_s = config.scrub_period_s
-        # At a low rate in smaller steps: none takes more than a twentieth of a second's share.
+        # At a low rate, use smaller steps: each reads at most a twentieth of one second's budget.
         self._budget = min(STEP_COST, (config.scrub_bytes_per_s or BYTES_PER_S_MIN) // 20 + 1)
         self._walk: Scrub | None = None
         self._position = END
@@ -125,7 +125,7 @@ class Scrubber:
         )
 
     def stop(self) -> None:
-        """Take no further step."""
+        """Stop scrubbing."""
         self._is_stopped = True
 
     def deadline(self) -> float:
@@ -133,7 +133,7 @@ class Scrubber:
         return self._next_at if self._has_work and not self._busy else math.inf
 
     def tick(self, now: float) -> None:
-        """Take a step."""
+        """Verify the next part of the log."""
         if self._position == END:
             self._position, self._began = START, now
             self._completed_at = min(self._completed_at, now)

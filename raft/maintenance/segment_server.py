@@ -39,7 +39,7 @@ STEP_COST: Final = 512 << 10  # of work in one piece: some milliseconds, so that
 SUFFIXES: Final = {SEGMENT_LOG: "log", SEGMENT_VIEW: "view", SEGMENT_STATE: "state", SEGMENT_ARCHIVE: "data"}
 
 
-Lane: TypeAlias = tuple[str, bool]  # a peer, and whether it asks for files of the archive
+Lane: TypeAlias = tuple[str, bool]  # a peer, and whether it requests archive files
 
 
 def _is_same_file(one: tuple[int, FetchSegment], other: tuple[int, FetchSegment]) -> bool:
@@ -51,7 +51,8 @@ class ServedFile:
 
     def __init__(self, log: Log, file: SealedFile) -> None:
         self.file = file
-        self.previous = (0, 0)  # term and chain of the entry before a state's segment, after the first piece
+        # Term and chain of the entry before a snapshot's segment, after the first chunk.
+        self.previous = (0, 0)
         self._log = log
         self._check: FileCheck | None = None
 
@@ -77,7 +78,7 @@ class ServedFile:
 
 
 class SegmentServer:
-    """Answers the requests of other nodes' repairers."""
+    """Serves sealed files to peers that repair or backfill their logs."""
 
     def __init__(self, context: ReplicaContext) -> None:
         self._log = context.log

@@ -35,7 +35,7 @@ class StrayClient:
         write(_frame(_SETTINGS, 0, 0, b""))
 
     def received(self, data: bytes) -> None:
-        """Take the client's bytes. Raises ValueError if they are too many."""
+        """Buffer the client's bytes. Raises ValueError if there are too many."""
         self._pending = (self._pending + data).removeprefix(PREFACE)
         while len(self._pending) >= _FRAME_HEADER_BYTES:
             end = _FRAME_HEADER_BYTES + int.from_bytes(self._pending[:3])
