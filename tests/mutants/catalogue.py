@@ -360,7 +360,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-failed-append-in-the-caller-s-stack",
-        path="raft/consensus.py",
+        path="raft/callers.py",
         function="Callers.submit",
         before="self._fail_stop.fail(error)",
         after="pass",
