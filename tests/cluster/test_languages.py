@@ -51,7 +51,7 @@ def follow_the_page(language: str, shell: Shell, server: str) -> None:
     for block in (first, own):
         text = block.text.replace("localhost:9650", server)
         for command in commands(text, block.line, console=block.language == "console"):
-            shell.run(command, block.where)
+            shell.run(command, block.where, timeout_units=900)  # a first build compiles all dependencies
 
 
 def test_grpcurl(shell: Shell, follower: str) -> None:

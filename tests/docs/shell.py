@@ -82,7 +82,7 @@ class Shell:
         for process, _ in self._background:
             _end(process)
 
-    def run(self, command: Command, where: str) -> None:
+    def run(self, command: Command, where: str, timeout_units: float = _TIMEOUT_UNITS) -> None:
         """Run it to its end. Raises Differs."""
         done = subprocess.run(
             ["bash", "-c", _SCRIPT.format(command=command.text)],
@@ -91,7 +91,7 @@ class Shell:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            timeout=_TIMEOUT_UNITS * UNIT_S,
+            timeout=timeout_units * UNIT_S,
             check=False,
         )
         printed = done.stdout.decode(errors="replace")
