@@ -30,13 +30,11 @@ Structure
     files.py         the file system interface; tests/support/simulated_disk.py simulates it
     frame.py         an entry as bytes; other formats: segment_header, manifest, snapshot, offset_index
     opening.py       opening a directory; recovery.py: its last segment; scan.py: the end of that segment
-    pending_sync.py  a sync in another thread; drop.py: retention; installation.py: snapshot installation
+    installation.py  replaces the log with a snapshot
     check.py         verifies a sealed file against its neighbours; scrub.py: verifies all of them
     copy.py          replaces a corrupt sealed file with a peer's copy
     backfill.py      backfills older segments from a peer
     catalogue/       which file holds an offset or a time; loader.py: a lookup's disk reads, in a thread
-    sealable.py      a finished segment, as a state machine hands it over to be sealed
-    segment_sizes.py sizes of the sealed log files: no frequent operation walks over all segments
 
 Segment lifecycle
 -----------------

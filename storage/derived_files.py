@@ -3,13 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from threading import Lock
 
 from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, opening_to_read
+from quorumlog.storage.offset_index import ActiveOffsetIndex
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.snapshot import SnapshotFile, decode_snapshot, encode_snapshot
+
+
+@dataclass(frozen=True, slots=True)
+class Sealable:
+    """Made by a state machine, written by Log.seal in a worker thread once the segment is durable."""
+
+    base: int  # raft index of the segment's first entry
+    offset_index: ActiveOffsetIndex  # frozen: nothing is added to it any more
+    next_base: int  # of the segment that follows
+    # Builds the snapshot as of next_base - 1, unaffected by later entries. Returns None if this roll has
+    # none.
+    snapshot: Callable[[], bytes | None]
 
 
 class DerivedFiles:

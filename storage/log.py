@@ -12,25 +12,67 @@ from quorumlog.storage.backfill import Backfill
 from quorumlog.storage.check import Neighbours
 from quorumlog.storage.copy import Copy
 from quorumlog.storage.derived_files import DerivedFiles
-from quorumlog.storage.drop import Drop
 from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SnapshotLost, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, OsFiles
 from quorumlog.storage.installation import PREFIX as INSTALL_PREFIX
 from quorumlog.storage.installation import Installation, write_manifest
 from quorumlog.storage.log_options import LogOptions
-from quorumlog.storage.log_writer import LogWriter
+from quorumlog.storage.log_writer import LogWriter, PendingSync
 from quorumlog.storage.manifest import LogIdentity, Manifest
 from quorumlog.storage.offset_index import ActiveOffsetIndex
 from quorumlog.storage.opening import open_directory
-from quorumlog.storage.pending_sync import PendingSync
 from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.sealed_segments import SealedSegments
+from quorumlog.storage.sealed_segments import SealedSegments, SegmentSizes
 from quorumlog.storage.segment import SegmentInfo, file_name, number_of
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.segment_sizes import SegmentSizes
 from quorumlog.storage.spare import Spare, empty_segment
 from quorumlog.storage.watermark import write_stamp
+
+
+class Drop:
+    """A deletion of segments, created by Log.begin_drop. Call Log.forget between its two phases.
+
+    1. `record` writes the new log start to the manifest. From then on, crash recovery completes the deletion.
+    2. `remove` unlinks the files, oldest first, and syncs the directory.
+    """
+
+    def __init__(
+        self,
+        directory: SegmentDirectory,
+        identity: LogIdentity,
+        derived: DerivedFiles,
+        manifest: Manifest,
+        bases: tuple[int, ...],
+    ) -> None:
+        self.manifest = manifest
+        self.bases = bases  # to remove, ascending
+        self._directory = directory
+        self._identity = identity
+        self._derived = derived
+
+    def record(self) -> None:
+        """Durably advance the log start. Thread-safe. Raises NoSpace with nothing changed, or SyncFailed."""
+        try:
+            write_manifest(self._directory, self._identity, self.manifest)
+        except OSError as error:
+            if error.errno in NO_SPACE_ERRORS:
+                raise NoSpace(f"manifest: {error}") from error
+            raise SyncFailed(f"manifest: {error}") from error
+
+    def remove(self) -> None:
+        """Unlink the files once readers no longer use them.
+
+        Call this in the sealing thread. Raises SyncFailed.
+        """
+        try:
+            for base in self.bases:
+                for suffix in ("log", "index", "view", "state"):
+                    self._directory.unlink_if_there(base, suffix)
+                self._derived.forget(base)
+            self._directory.sync()
+        except OSError as error:
+            raise SyncFailed(f"removing segments {self.bases[0]} to {self.bases[-1]}: {error}") from error
 
 
 class Log(LogWriter):

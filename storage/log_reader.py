@@ -33,11 +33,10 @@ from quorumlog.storage.opening import LogParts
 from quorumlog.storage.quarantine import Quarantine, SealedFile
 from quorumlog.storage.recovery import Recovery
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
-from quorumlog.storage.sealed_segments import SealedSegments
+from quorumlog.storage.sealed_segments import SealedSegments, SegmentSizes
 from quorumlog.storage.segment import Segment, SegmentInfo, file_name, number_of
 from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.segment_sizes import SegmentSizes
 from quorumlog.storage.snapshot import SnapshotFile
 
 

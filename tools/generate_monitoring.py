@@ -10,7 +10,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from quorumlog.command.generate import rule_file, scraping
+from quorumlog.command.generate import alerts, scraping
 from quorumlog.command.generate.command import dashboard_files
 
 DEPLOY = Path(__file__).resolve().parents[1] / "deploy"
@@ -26,7 +26,7 @@ def files() -> Mapping[Path, str]:
     prometheus, grafana = DEPLOY / "prometheus", DEPLOY / "grafana"
     return {
         prometheus / scraping.NAME: scraping.prometheus_file(COMPOSE),
-        prometheus / rule_file.NAME: rule_file.rule_file(),
+        prometheus / alerts.NAME: alerts.rule_file(),
         **{grafana / name: text for name, text in dashboard_files().items()},
     }
 

@@ -12,8 +12,7 @@ from bench.result import Result
 from bench.run import Run
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.index import Backup
-from quorumlog.backup.maker import BackupMaker
-from quorumlog.backup.rotation import TURNS
+from quorumlog.backup.maker import TURNS, BackupMaker
 from quorumlog.backup.target import DirectoryTarget
 
 _MEGABYTES: Final = 700  # so that one file is less than 5%

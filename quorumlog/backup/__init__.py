@@ -13,8 +13,6 @@
     maker.py             creates a backup from a source:
     cluster_reader.py      a running cluster
     directory_reader.py    the data directory of a stopped node
-    memory_files.py      holds a file on its way to or from the target
-    rotation.py          chooses the reused files to reread
     pruner.py            deletes old backups
     lock.py              prevents pruning during a backup
     checker.py           verifies a backup

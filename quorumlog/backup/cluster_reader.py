@@ -11,8 +11,8 @@ from typing import Final
 
 from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base import errors
+from quorumlog.client.connection.discovery import NodeRoute
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.node_route import NodeRoute
 from quorumlog.node.machine.feature_level import MERGE_LEVEL
 from quorumlog.node.raft_group.backup_leases import LEASE_S
 from quorumlog.proto import entry_pb2, service_pb2

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence, Set
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Sequence, Set
 from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from dataclasses import replace
 from itertools import zip_longest
@@ -16,9 +16,7 @@ from quorumlog.backup.catalogue import UNFINISHED, backup_ids, index_name, read_
 from quorumlog.backup.checker import is_intact
 from quorumlog.backup.index import FILES, FORMAT, MERGED_FORMAT, Backup, BackupError, BackupFile, BackupTopic
 from quorumlog.backup.lock import Lock
-from quorumlog.backup.memory_files import MemoryFiles
-from quorumlog.backup.rotation import Rotation
-from quorumlog.backup.target import FILES_AT_ONCE, Target
+from quorumlog.backup.target import FILES_AT_ONCE, MemoryFiles, Target
 from quorumlog.node.machine.feature_level import MERGE_LEVEL, TIMESTAMPS_LEVEL
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.archive.order import RewriteRequest
@@ -27,11 +25,49 @@ from quorumlog.storage.format import ROW_WITH_OFFSETS, new_archive_sum
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.segment_directory import SegmentDirectory
 
+ROTATION: Final = "rotation"
+TURNS: Final = 30  # backups per cycle: a month of daily ones
+TURNS_AT_ONCE: Final = 1.45  # keeps a backup's rereads below 5%, unless a single file is larger
+
 FILE_BYTES: Final = 32 << 20  # each file is built in memory
 SMALL_BYTES: Final = 16 << 20  # a smaller last file is rewritten together with the new records
 ATTEMPTS: Final = 10  # if topics are compacted or trimmed while they are read
 CHECKPOINT_S: Final = 30.0  # between checkpoints, each of which lists all topics so far
 WAIT_S: Final = 1.0  # the longest pause between checks of a prune's lock
+
+
+class Rotation:
+    """One cluster's position in the cycle, which is ordered by checksum.
+
+    Each backup may reread 1/TURNS of the bytes. A checksum covers a whole file, so an allowance that is too
+    small for the next file carries over. The position is not in the index, where older releases reject it.
+    """
+
+    def __init__(self, target: Target, birth_id: str) -> None:
+        self._target = target
+        self._name = f"{ROTATION}/{birth_id}"
+        self._last_sum = self._allowance = 0
+
+    def advance(self, files: Iterable[BackupFile]) -> set[str]:
+        """Return the names of the files that are due for a reread. Raises OSError."""
+        with suppress(BackupError, ValueError):  # missing or corrupt: the cycle restarts
+            self._last_sum, self._allowance = map(int, self._target.read(self._name).split())
+        queue = sorted(files, key=lambda file: (file.sum <= self._last_sum, file.sum))
+        sizes = [file.size for file in queue]
+        self._allowance = min(self._allowance, max(sizes, default=0)) + sum(sizes) // TURNS + 1
+        due: set[str] = set()
+        left = TURNS_AT_ONCE * sum(sizes) / TURNS
+        for file in queue:
+            if file.size > self._allowance or (due and file.size > left):
+                break
+            due.add(file.name)
+            left -= file.size
+            self._last_sum, self._allowance = file.sum, self._allowance - file.size
+        return due
+
+    def save(self) -> None:
+        """Store the position. Raises BackupError, OSError."""
+        self._target.write(self._name, b"%d %d\n" % (self._last_sum, self._allowance))
 
 
 class Source(Protocol):

@@ -11,7 +11,7 @@ from typing import Final
 from quorumlog.backup.catalogue import BACKUPS, UNFINISHED, backup_ids, index_name, read_index
 from quorumlog.backup.index import FILES, ID, Backup, BackupError, time_of
 from quorumlog.backup.lock import STALE_S, Lock
-from quorumlog.backup.rotation import ROTATION
+from quorumlog.backup.maker import ROTATION
 from quorumlog.backup.target import Target
 
 _TEMPORARY: Final = r"(\.[0-9a-f]+)?\.tmp"

@@ -15,8 +15,7 @@ from typing import Any, Final, TypeAlias
 
 from quorumlog.backup.checker import check_file, check_topics
 from quorumlog.backup.index import Backup, BackupError, BackupFile, BackupTopic
-from quorumlog.backup.memory_files import MemoryFiles
-from quorumlog.backup.target import Target
+from quorumlog.backup.target import MemoryFiles, Target
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import TopicExists
 from quorumlog.client.producer.outgoing import ProducerRecord

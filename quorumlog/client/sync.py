@@ -46,13 +46,13 @@ from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base import arguments
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
 from quorumlog.client.base.arguments import (
+    Duration,
     HeadersArgument,
     Timestamp,
     function,
 )
 from quorumlog.client.base.callback_lock import callback_lock
 from quorumlog.client.base.callback_thread import CallbackThread
-from quorumlog.client.base.duration import Duration
 from quorumlog.client.base.errors import ClientClosed, GuardFailed, QuorumlogError
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.loop_thread import LoopThread

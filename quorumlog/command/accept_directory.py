@@ -7,8 +7,7 @@ import os
 import click
 
 from quorumlog.command.shell.completions import complete_directories
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Argument, command
+from quorumlog.command.shell.parser import Argument, Options, command
 from quorumlog.proto.child import python_child
 
 

@@ -10,8 +10,7 @@ import click
 from quorumlog.command.shell.common_options import OUTPUT
 from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.numbers import real
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Argument, Group, OneOf, command
+from quorumlog.command.shell.parser import Argument, Group, OneOf, Options, command
 from quorumlog.command.terminal.output import print_info, print_structured
 
 if TYPE_CHECKING:

@@ -12,8 +12,7 @@ from collections.abc import Sequence
 import click
 from click.shell_completion import ShellComplete, split_arg_string
 
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Argument, OneOf, command
+from quorumlog.command.shell.parser import Argument, OneOf, Options, command
 
 _BASH = """\
 # bash completion of quorumlog. In ~/.bashrc: source <(quorumlog completion bash)

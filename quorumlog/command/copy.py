@@ -10,8 +10,7 @@ import click
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.completions import complete_profiles
 from quorumlog.command.shell.connection import CONNECTION_OPTIONS, client_of, variable
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import OneOf, command
+from quorumlog.command.shell.parser import OneOf, Options, command
 from quorumlog.command.terminal.output import (
     pluralize,
     print_info,

@@ -15,8 +15,7 @@ import click
 
 from quorumlog.command.shell.common_options import CONNECTION
 from quorumlog.command.shell.connection import client_of, tls_of
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, command
+from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.terminal.output import as_json, format_size, print_info, print_result, print_stderr
 
 if TYPE_CHECKING:

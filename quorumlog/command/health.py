@@ -9,8 +9,7 @@ import click
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import servers_of, tls_of
 from quorumlog.command.shell.numbers import timeout
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import command
+from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.terminal.output import print_info, print_result, print_stderr, print_structured
 
 if TYPE_CHECKING:

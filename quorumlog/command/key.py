@@ -11,8 +11,7 @@ import click
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.ignored_options import warn_ignored
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, command
+from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.terminal.output import (
     pluralize,
     print_info,

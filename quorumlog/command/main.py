@@ -18,8 +18,7 @@ import click
 
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.help_page import examples
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import CommandTable, Entry, command
+from quorumlog.command.shell.parser import CommandTable, Entry, Options, command
 from quorumlog.command.shell.usage_errors import explain
 from quorumlog.command.terminal.blocking_output import use_blocking_output
 from quorumlog.command.terminal.output import (
@@ -66,7 +65,7 @@ _COMMANDS = {
         "consume": Entry("consume.command:consume", "print the records of topics, then follow"),
         "quota": Entry("quota:quota", "limit the throughput of clients"),
         "grant": Entry("access.grant:grant", "manage access control: grant roles to clients"),
-        "role": Entry("access.role:role", "manage custom roles, which are named sets of permissions"),
+        "role": Entry("access.grant:role", "manage custom roles, which are named sets of permissions"),
         "user": Entry("access.user:user", "manage users, who sign in with a password or token"),
         "access": Entry("access.check:access", "check the permissions of clients"),
         "whoami": Entry("access.check:whoami", "print your client name and roles"),

@@ -7,8 +7,7 @@ import click
 from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, CONSISTENCY, OUTPUT
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, command
+from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
 
 

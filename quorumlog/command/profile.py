@@ -16,8 +16,7 @@ from quorumlog.command.shell.connection import (
     settings_of,
 )
 from quorumlog.command.shell.ignored_options import warn_ignored
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, command
+from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.shell.profile_file import load_profiles, profile_path, save_profiles
 from quorumlog.command.terminal.output import print_info, print_structured, print_table
 from quorumlog.proto.protocol import DEFAULT_SERVERS

@@ -9,8 +9,7 @@ from quorumlog.command.shell.common_options import CONNECTION, CONSISTENCY, OUTP
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import size
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, command
+from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
 
 _UNITS = {"": 1, "k": 1_000, "m": 1_000_000, "g": 1_000_000_000}

@@ -13,8 +13,7 @@ from quorumlog.command.shell.completions import complete_topics
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.numbers import whole
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import command
+from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.terminal.output import print_info, print_result, print_stderr, print_structured
 
 if TYPE_CHECKING:

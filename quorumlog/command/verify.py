@@ -12,8 +12,7 @@ from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import real
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Argument, command
+from quorumlog.command.shell.parser import Argument, Options, command
 from quorumlog.command.terminal.output import (
     format_size,
     pluralize,

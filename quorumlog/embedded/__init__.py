@@ -12,9 +12,8 @@ It runs a complete node, which the client reaches by function calls instead of g
 behaves like a server, and `quorumlog serve --data orders.log --node-id n1` can serve the same directory
 later.
 
-    link.py      LocalLink: the client's side of a call
+    link.py      LocalLink: the client's side of calls and streams
     front.py     LocalFront: the node's side
-    stream.py    LocalStream: a stream between them
     node.py      starts a node on a directory
     log.py       EmbeddedLog and AsyncEmbeddedLog
 

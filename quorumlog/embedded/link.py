@@ -1,18 +1,22 @@
-"""LocalLink: the client's Link to a node in the same process."""
+"""LocalLink: the client's Link to a node in the same process, and its streams."""
 
 from __future__ import annotations
 
+import asyncio
+from collections import deque
 from collections.abc import Callable
 from typing import Any
 
 from google.protobuf.message import Message
 
-from quorumlog.client.base.errors import Attempt, ClientClosed, Timeout
+from quorumlog.client.base.errors import Attempt, ClientClosed, QuorumlogError, Timeout
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.link import Leader, Response
+from quorumlog.client.connection.link import Leader, ProduceStream, Response, lost, refusal
 from quorumlog.client.grpc.methods import CALLS, STREAMS
-from quorumlog.embedded.front import Cluster, LocalFront
-from quorumlog.embedded.stream import LocalStream, refusal_for
+from quorumlog.embedded.front import Cluster, LocalCall, LocalFront
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.signal import Signal
+from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import BY_PATH, Method
 
@@ -68,3 +72,172 @@ class LocalLink:
         if self.front is None:
             raise ClientClosed("the log is not open: use it with `async with`, or await connect()")
         return self.front
+
+
+class Pipe:
+    """One direction of a stream.
+
+    - At most one message is buffered: a writer waits until the reader takes the previous one.
+    - Messages written before `close` are still delivered.
+    """
+
+    def __init__(self) -> None:
+        self._messages: deque[bytes] = deque()
+        self._changed = Signal()  # wakes writers
+        self._reader: asyncio.Future[None] | None = None
+        self._closed = False
+        # May consume a message in place of a waiting `read`.
+        self.offer: Callable[[bytes], bool] | None = None
+
+    @property
+    def is_free(self) -> bool:
+        """Whether try_write() would succeed."""
+        return not self._closed and not self._messages
+
+    async def write(self, message: bytes) -> bool:
+        """Send a message; return False if the pipe is closed."""
+        while self._messages and not self._closed:
+            await self._changed.wait(self._changed.count)
+        return self.try_write(message)
+
+    def try_write(self, message: bytes) -> bool:
+        """Like `write`, but also return False if the previous message is still unread."""
+        if not self.is_free:
+            return False
+        reader = self._reader
+        if reader is None or reader.done():
+            self._messages.append(message)
+        elif self.offer is None or not self.offer(message):
+            self._messages.append(message)
+            reader.set_result(None)
+        return True
+
+    async def read(self) -> bytes | None:
+        """Return the next message, None after the last one."""
+        while not self._messages:
+            if self._closed:
+                return None
+            self._reader = asyncio.get_running_loop().create_future()
+            await self._reader
+        message = self._messages.popleft()
+        self._changed.fire()
+        return message
+
+    def close(self) -> None:
+        """Signal that no more messages follow."""
+        self._closed, self.offer = True, None
+        self._changed.fire()
+        if self._reader is not None and not self._reader.done():
+            self._reader.set_result(None)
+
+
+class LocalStream(ProduceStream):
+    """The client's end of a stream: a ResponseStream and ProduceStream."""
+
+    def __init__(
+        self,
+        front: LocalFront,
+        cluster: Cluster,
+        address: str,
+        method: Method,
+        request: bytes,
+        decode: Callable[[bytes], Any],
+    ) -> None:
+        """Start the call in a task of its own."""
+        self._front = front
+        self._address = address
+        self._decode = decode
+        self._call = _StreamCall(front, cluster)
+        self._is_over = False
+        self._error: QuorumlogError | None = None  # why it is over
+        self._task = asyncio.create_task(self._serve(method, request))
+
+    async def accepted(self) -> bool:
+        await self._call.decided.wait()
+        return self._call.is_accepted
+
+    async def read(self) -> Any | None:
+        message = await self._call.responses.read()
+        if message is not None:
+            return self._decode(message)
+        if self._error is not None:
+            raise self._error
+        return None
+
+    async def write(self, request: bytes) -> bool:
+        return await self._call.requests.write(request)
+
+    @property
+    def is_free(self) -> bool:
+        return self._call.requests.is_free
+
+    def put(self, request: bytes) -> None:
+        """Send a request. The response still comes through feed(), so no callback runs inside the node."""
+        is_passed = self._call.requests.try_write(request)
+        assert is_passed, "there is no room for a request"
+
+    def cancel(self) -> None:
+        self._over(lost(self._address, "the stream was cancelled"))
+        self._task.cancel()
+
+    async def _serve(self, method: Method, request: bytes) -> None:
+        self._front.enter(self._end)
+        try:
+            await self._front.runner().run(method, request, self._call)
+        except Refusal as error:
+            self._over(refusal_for(error, self._address))
+        else:
+            self._over(None)
+        finally:
+            self._front.leave(self._end)
+
+    def _end(self) -> None:
+        """End the stream because the log has failed or is closing."""
+        self._over(refusal_for(self._front.why_ended(), self._address))
+        self._task.cancel()
+
+    def _over(self, error: QuorumlogError | None) -> None:
+        if not self._is_over:
+            self._is_over = True
+            self._error = error
+            self._call.end()
+
+
+class _StreamCall(LocalCall):
+    """The service's end of a stream; see StreamCall."""
+
+    def __init__(self, front: LocalFront, cluster: Cluster) -> None:
+        super().__init__(front, cluster)
+        self.requests = Pipe()
+        self.responses = Pipe()
+        self.decided = asyncio.Event()
+        self.is_accepted = False
+
+    async def accept(self) -> None:
+        self.is_accepted = True
+        self.decided.set()
+
+    async def read(self) -> bytes | None:
+        return await self.requests.read()
+
+    async def write(self, message: bytes) -> None:
+        if not await self.responses.write(message):
+            raise asyncio.CancelledError  # the client has left
+
+    def offer_to(self, take: Callable[[bytes], bool]) -> None:
+        self.requests.offer = take
+
+    def try_write(self, message: bytes) -> bool:
+        return self.responses.try_write(message)
+
+    def end(self) -> None:
+        """Wake all waiters at both ends."""
+        self.requests.close()
+        self.responses.close()
+        self.decided.set()
+
+
+def refusal_for(error: Exception, address: str) -> QuorumlogError:
+    """Convert a service's error to the client's error."""
+    refused = refused_for(error)
+    return refusal(refused.reason.value, refused.message, dict(refused.metadata), address)

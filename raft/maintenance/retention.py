@@ -19,8 +19,8 @@ from quorumlog.raft.cluster_clock import ClusterClock
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.raft.progress import State
-from quorumlog.storage.drop import Drop
 from quorumlog.storage.errors import Corrupt, NoSpace
+from quorumlog.storage.log import Drop
 
 logger = logging.getLogger(__name__)
 

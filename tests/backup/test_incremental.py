@@ -9,8 +9,7 @@ from quorumlog.backup import maker
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.index import BackupFile
-from quorumlog.backup.maker import BackupMaker
-from quorumlog.backup.rotation import TURNS, Rotation
+from quorumlog.backup.maker import TURNS, BackupMaker, Rotation
 from quorumlog.backup.target import DirectoryTarget
 from quorumlog.node.raft_group.backup_leases import HOLD_S_MAX
 from quorumlog.proto.service_pb2 import LEASE_STEP_RENEW

@@ -12,7 +12,7 @@ from dataclasses import asdict
 import pytest
 
 import quorumlog
-from quorumlog.backup import cluster_reader, lock, maker, rotation
+from quorumlog.backup import cluster_reader, lock, maker
 from quorumlog.backup.catalogue import all_backups, backup_ids, find_backup, index_name
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
@@ -240,7 +240,7 @@ async def test_a_backup_that_never_catches_up_with_retention_fails(log, target, 
 
 @pytest.mark.parametrize(("number", "how"), [(0, "flipped"), (1, "flipped"), (2, "removed")])
 async def test_a_damaged_file_is_copied_again(log, target, monkeypatch, number, how):
-    monkeypatch.setattr(rotation, "TURNS", 1)
+    monkeypatch.setattr(maker, "TURNS", 1)
     for _ in range(2):
         await fill(log, "orders", 4)
         earlier = await back_up(log, target)

@@ -12,7 +12,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.client.base import errors
 from quorumlog.client.consumer.cursor import Cursor
-from quorumlog.client.consumer.fetching import admission
+from quorumlog.client.consumer.fetching import reader as fetch_loop
 from quorumlog.client.consumer.fetching.reader import Reader
 from quorumlog.proto import service_pb2
 from tests.support.fake_node import FakeCluster, Refused
@@ -277,7 +277,7 @@ async def test_a_stream_without_a_reader_is_closed_and_opened_again(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Row 45: a user that is slow for a while holds no memory on the node, and loses no record."""
-    monkeypatch.setattr(admission, "HOLD_STREAM_S", 0.05)
+    monkeypatch.setattr(fetch_loop, "HOLD_STREAM_S", 0.05)
     opened: list[int] = []
     follow = Reader._follow
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Producer
 
-from quorumlog.command.dev.state import DevNode, DevState, read_state
+from quorumlog.command.dev.cluster import DevNode, DevState, read_state
 from quorumlog.command.shell.kafka_listeners import level_warning
 from quorumlog.local.addresses import _GIVEN, Addresses, _is_free, _own_ports, free_ports
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from quorumlog.command.dev.state import FILE, DevState
+from quorumlog.command.dev.cluster import FILE, DevState
 from quorumlog.command.shell.profile_file import profile_path, save_profiles
 from quorumlog.command.shell.profiles import Profiles
 from quorumlog.local import authority

@@ -8,12 +8,11 @@ from textwrap import indent
 
 import pytest
 
-from quorumlog.command.consume.record_format import RecordFormat
+from quorumlog.command.consume.printer import RecordFormat
 from quorumlog.command.main import build_parser
-from quorumlog.command.produce.input_format import InputFormat
+from quorumlog.command.produce.line_parser import InputFormat
 from quorumlog.command.shell.offset_range import parse_offset
-from quorumlog.command.shell.options import Options, options_of
-from quorumlog.command.shell.parser import Command
+from quorumlog.command.shell.parser import Command, Options, options_of
 from tests.command.test_snapshots import COMMANDS
 from tests.docs.pages import TOP, blocks
 

@@ -11,7 +11,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumlog.command.generate.rule_file import rule_file
+from quorumlog.command.generate.alerts import rule_file
 from quorumlog.command.generate.yaml_text import to_yaml
 from quorumlog.command.main import main
 from tests.command.test_main import run, usage_error

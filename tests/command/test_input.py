@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 
-from quorumlog.command.produce.input import read_chunks
+from quorumlog.command.produce.line_producer import read_chunks
 from tests.support.waiting import UNIT_S
 
 

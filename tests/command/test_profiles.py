@@ -13,7 +13,7 @@ from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.connection.tls import Tls
 from quorumlog.command.main import main
 from quorumlog.command.shell.connection import servers_of, settings_of, tls_of
-from quorumlog.command.shell.options import Options
+from quorumlog.command.shell.parser import Options
 from quorumlog.command.shell.profile_file import load_profiles, profile_path, save_profiles
 from quorumlog.command.shell.profiles import Profile, Profiles, parse_profiles, profiles_text
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.command.produce.json_format import JsonFormat
+from quorumlog.command.produce.line_parser import JsonFormat
 from tests.command.test_main import run, usage_error
 from tests.support.fake_node import FakeCluster
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorumlog.client.base.access import Rights
-from quorumlog.command.access.rights import columns, rights_of
+from quorumlog.command.access.grant import columns, rights_of
 
 
 @pytest.mark.parametrize(

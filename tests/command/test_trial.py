@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from quorumlog.client.base.errors import UnknownOption
-from quorumlog.command.local.input import Input, choose_input
-from quorumlog.command.local.smoke import Report
+from quorumlog.command.local.smoke import Input, Report, choose_input
 from quorumlog.command.produce.lines import SkippedLine
 
 

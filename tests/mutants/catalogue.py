@@ -42,7 +42,7 @@ REVIEWED: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="files-removed-before-the-manifest-says-so",
-        path="storage/drop.py",
+        path="storage/log.py",
         function="Drop.record",
         before="write_manifest(self._directory, self._identity, self.manifest)",
         after="self.remove(), write_manifest(self._directory, self._identity, self.manifest)",

@@ -9,7 +9,7 @@ import pytest
 
 from quorumlog.client import AsyncClient, QuorumlogError
 from quorumlog.client.grpc import link
-from quorumlog.client.grpc.translate import from_rpc
+from quorumlog.client.grpc.link import from_rpc
 from quorumlog.proto import service_pb2
 from tests.node.conftest import StartNode
 from tests.support.local_node import TIMEOUT_S, batch_of, until

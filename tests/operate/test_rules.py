@@ -15,9 +15,8 @@ import pytest
 import yaml
 from click.exceptions import NoArgsIsHelpError
 
-from quorumlog.command.generate.alerts import ALERTS, RECORDINGS
+from quorumlog.command.generate.alerts import ALERTS, RECORDINGS, anchor_of, rule_file
 from quorumlog.command.generate.dashboards import DASHBOARDS
-from quorumlog.command.generate.rule_file import anchor_of, rule_file
 from tests.command.test_examples import parsed
 from tests.support.monitoring import program
 from tests.support.waiting import UNIT_S

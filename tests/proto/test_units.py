@@ -4,7 +4,7 @@ import pytest
 
 from quorumlog.client import InvalidRequest
 from quorumlog.client.admin.topic_limits import TopicLimits
-from quorumlog.client.base.duration import duration_ms
+from quorumlog.client.base.arguments import duration_ms
 from quorumlog.command.shell import numbers
 from quorumlog.node.config import parse
 from quorumlog.proto.units import duration_us, size_bytes

@@ -20,10 +20,10 @@ from quorumlog.raft.base.errors import EXIT_BUG, NotProposed
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.proposals import Outcome
 from quorumlog.storage import format as layout
+from quorumlog.storage.derived_files import Sealable
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import LogOptions
 from quorumlog.storage.offset_index import ActiveOffsetIndex
-from quorumlog.storage.sealable import Sealable
 from tests.simulation import cluster as simulated
 from tests.simulation import node as simulated_node
 from tests.simulation.drops import plan_drops

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.storage.offset_index import ActiveOffsetIndex
-from quorumlog.storage.segment_sizes import SegmentSizes
+from quorumlog.storage.sealed_segments import SegmentSizes
 from tests.storage.model import TOPIC, Model
 from tests.support.simulated_disk import SimulatedDisk
 

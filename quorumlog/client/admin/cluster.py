@@ -26,10 +26,10 @@ from quorumlog.client.admin.describe import (
 from quorumlog.client.admin.replicas import compare_nodes, sum_segments
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User, grants_of, roles_of, wire_rights
-from quorumlog.client.base.duration import duration_ms
+from quorumlog.client.base.arguments import duration_ms
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.connection.connection import Connection
-from quorumlog.client.connection.node_route import NodeRoute
+from quorumlog.client.connection.discovery import NodeRoute
 from quorumlog.client.connection.tls import check_user, password_bytes
 from quorumlog.client.consumer.offsets import freshness
 from quorumlog.client.consumer.options import Consistency

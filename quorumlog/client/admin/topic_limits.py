@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Literal, TypeAlias
 
-from quorumlog.client.base.arguments import INT64_MAX, shown
-from quorumlog.client.base.duration import Duration, duration_ms
+from quorumlog.client.base.arguments import INT64_MAX, Duration, duration_ms, shown
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.base.options import TOPIC_NAMES, whole_option, with_given
 from quorumlog.proto import entry_pb2

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from quorumlog.client.admin.describe import PartitionMeasure, Topic, topic_description
 from quorumlog.client.admin.topic_limits import Cleanup, TopicLimits
 from quorumlog.client.base import arguments, errors
-from quorumlog.client.base.duration import Duration
+from quorumlog.client.base.arguments import Duration
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.offsets import freshness, offsets_of

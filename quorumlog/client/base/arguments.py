@@ -19,6 +19,7 @@ from google.protobuf.message import Message
 
 from quorumlog.client.base.errors import InvalidName, InvalidRequest, RecordTooLarge, WrongType
 from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, RECORD_BYTES_MAX
+from quorumlog.proto.units import DURATION, duration_us
 
 Content: TypeAlias = "bytes | bytearray | memoryview"
 Headers: TypeAlias = tuple[tuple[str, bytes], ...]
@@ -43,6 +44,8 @@ _MOST: Final = {  # the maximum for each protobuf field type
 # Half the range of 64 bits, so that the distance between two timestamps of a batch fits, too.
 TIMESTAMP_MS_MIN: Final = -(1 << 62)
 TIMESTAMP_MS_MAX: Final = (1 << 62) - 1
+
+Duration: TypeAlias = "str | dt.timedelta"
 
 
 def whole_number(name: str, value: object, least: int, most: int) -> int:
@@ -219,3 +222,25 @@ def shown(value: object) -> str:
     except Exception:  # noqa: BLE001 - the caller's own repr(): the message must name the argument anyway
         text = ""
     return text if 0 < len(text) <= 100 else f"a value of type {type(value).__name__}"
+
+
+def parse_duration(text: str) -> dt.timedelta:
+    """Return the duration that `text` means. Raises ValueError."""
+    return dt.timedelta(microseconds=duration_us(text))
+
+
+def duration_ms(name: str, value: object) -> int:
+    """Convert a timedelta, or text such as "90s", to milliseconds. Raises WrongType, InvalidRequest."""
+    try:
+        found = parse_duration(value) if isinstance(value, str) else value
+    except ValueError as error:
+        raise InvalidRequest(f"{name}: {error}") from None
+    if not isinstance(found, dt.timedelta):
+        raise WrongType(f"{name}: expected a timedelta or {DURATION}, got {shown(value)}")
+    if found < dt.timedelta():
+        raise InvalidRequest(f"{name}: expected a non-negative duration, got {value!r}")
+    if isinstance(value, str) and dt.timedelta() < found < dt.timedelta(
+        milliseconds=1
+    ):  # 0 may mean no limit
+        raise InvalidRequest(f"{name}: expected 0 or at least 1ms, got {value!r}")
+    return found // dt.timedelta(milliseconds=1)

@@ -7,23 +7,72 @@ import concurrent.futures
 import os
 import sys
 import threading
+from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, ClassVar, Generic, TypeVar
+from contextvars import Context
+from io import FileIO
+from typing import Any, ClassVar, Final, Generic, TypeVar
 
 from quorumlog.client.base import forking
 from quorumlog.client.base.callback_lock import callback_locks_released
 from quorumlog.client.base.callback_thread import this_thread
-from quorumlog.client.base.doorbell import Doorbell
-from quorumlog.client.base.errors import ClientClosed, QuorumlogError
-from quorumlog.client.base.greenlets import refuse_gevent
+from quorumlog.client.base.errors import ClientClosed, QuorumlogError, WrongEventLoop
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.surface import shorten
+
+_NEEDED = ("threading", "selectors", "queue")
+
+_ONE: Final = (1).to_bytes(8, sys.byteorder)
 
 _Result = TypeVar("_Result")
 
 # Python handles signals only when the main thread wakes up.
 _LOOK_AGAIN_S = 0.5
+
+
+def refuse_gevent() -> None:
+    """Raise WrongEventLoop if gevent has replaced modules that the client needs."""
+    monkey = sys.modules.get("gevent.monkey")
+    replaced = [name for name in _NEEDED if monkey is not None and monkey.is_module_patched(name)]
+    if replaced:
+        raise WrongEventLoop(
+            f"gevent has monkey-patched {', '.join(replaced)}, which the client needs",
+            hint=(
+                "call gevent.monkey.patch_all(thread=False, select=False, queue=False), or use the client "
+                "in a separate process"
+            ),
+        )
+
+
+class Doorbell:
+    """Schedules calls on an event loop from other threads. Create it before the loop runs; close it after."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._calls: deque[Callable[[], None]] = deque()
+        self._event: FileIO | None = None  # an eventfd, only on Linux
+        if hasattr(os, "eventfd"):
+            self._event = FileIO(os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC), "r+")
+            Context().run(loop.add_reader, self._event, self._answer, self._event)
+
+    def ring(self, function: Callable[[], None]) -> None:
+        """Schedule a function on the loop. It must not raise or depend on context variables."""
+        if self._event is None:
+            self._loop.call_soon_threadsafe(function)
+        else:
+            self._calls.append(function)
+            self._event.write(_ONE)
+
+    def close(self) -> None:
+        """Release the descriptor."""
+        if self._event is not None:
+            self._event.close()
+
+    def _answer(self, event: FileIO) -> None:
+        event.read(len(_ONE))
+        for _ in range(len(self._calls)):  # calls added meanwhile have their own wake-up
+            self._calls.popleft()()
 
 
 def _acquired(ended: threading.Lock) -> bool:

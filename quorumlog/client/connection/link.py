@@ -8,13 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from google.protobuf.message import Message
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.endpoints import Target
+from quorumlog.proto import service_pb2
+from quorumlog.proto.protocol import MIB
+
+_SLOWEST_BYTES_PER_S: Final = 64_000  # half of 1 Mbit/s: the link may be shared
+SMALL_BYTES: Final = 16_000  # smaller payloads get no extra time
 
 
 class Leader(NamedTuple):
@@ -123,3 +128,22 @@ def being_cancelled() -> bool:
     """Return whether a CancelledError is meant for the current task, not for the call that it awaits."""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
+
+
+def transfer_s(size: int) -> float:
+    """Return the seconds to allow for transferring `size` bytes, which are added to a request's timeout.
+
+    This delays no failover: both transports detect unresponsive nodes, and a producer asks the other nodes.
+    """
+    return size / _SLOWEST_BYTES_PER_S if size > SMALL_BYTES else 0.0
+
+
+def record_bytes(request: Message) -> int:
+    """Return about how many bytes of records a call may carry, in either direction."""
+    if isinstance(request, service_pb2.FetchRequest):
+        return max(request.max_bytes, MIB)  # a batch is never split
+    return (
+        request.ByteSize()
+        if isinstance(request, service_pb2.ProduceRequest | service_pb2.TransactRequest)
+        else 0
+    )

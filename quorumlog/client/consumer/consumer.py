@@ -15,14 +15,16 @@ from typing import Any, Generic, TypeVar
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import INT64_MAX, timeout_s, topic_name, whole_number
+from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.buffer import AnyCursor
-from quorumlog.client.consumer.callouts import Callouts
 from quorumlog.client.consumer.core import ConsumerCore
+from quorumlog.client.consumer.cursor import OnGap
 from quorumlog.client.consumer.deserializers import Deserializers
 from quorumlog.client.consumer.evidence import Ending, warn_of_no_progress
 from quorumlog.client.consumer.group.membership import Membership
@@ -31,6 +33,7 @@ from quorumlog.client.consumer.group.reading import GroupReading
 from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.options import ConsumerOptions
 from quorumlog.client.consumer.reading import Reading
+from quorumlog.client.consumer.staging import Staging
 from quorumlog.client.consumer.starts import EARLIEST, LATEST, Moment, Start, parse_moment, parse_start
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -46,6 +49,44 @@ WAIT_MS = 500
 # Iteration takes at most this many records, and bytes of batches, from the core at once.
 _AT_ONCE = 100
 _AT_ONCE_BYTES = 64 * 1024
+
+
+class Callouts:
+    """Calls that run one at a time and precede the next records. A cancelled read does not cancel them."""
+
+    def __init__(self) -> None:
+        self.running: set[asyncio.Task[None]] = set()
+        self._turn = asyncio.Lock()
+
+    def deferred(self, on_gap: OnGap) -> OnGap:
+        """Return a version of the callback that does not block the shared loop."""
+        if not this_thread.is_shared_loop:
+            return on_gap
+        return lambda partition, first, after: self._start(partial(off_loop, on_gap, partition, first, after))
+
+    def deserialize(self, staging: Staging, deserializers: Deserializers[Any, Any]) -> None:
+        """Start deserializing the pending records."""
+
+        async def run() -> None:
+            if raw := staging.pending:
+                staging.complete(raw, await off_loop(deserializers.results_in_thread, raw))
+
+        self._start(run)
+
+    async def wait(self) -> None:
+        """Wait for the calls that have been started."""
+        done, _ = await asyncio.wait(self.running)
+        for task in done:
+            task.result()
+
+    def _start(self, call: Callable[[], Awaitable[None]]) -> None:
+        async def in_turn() -> None:
+            async with self._turn:
+                await call()
+
+        task = asyncio.create_task(in_turn())
+        self.running.add(task)
+        task.add_done_callback(self.running.discard)
 
 
 def count_of(max_records: object) -> int:

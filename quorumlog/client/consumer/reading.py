@@ -18,9 +18,8 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.buffer import AnyCursor
 from quorumlog.client.consumer.core import ConsumerCore, Effect, StartReader, StopReader
 from quorumlog.client.consumer.cursor import Cursor
-from quorumlog.client.consumer.fetching.admission import Admission
 from quorumlog.client.consumer.fetching.locator import Locator
-from quorumlog.client.consumer.fetching.reader import Fetching, Readers
+from quorumlog.client.consumer.fetching.reader import Admission, Fetching, Readers
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.consumer.options import ConsumerOptions
 from quorumlog.client.metrics import catalogue, gauges

@@ -7,8 +7,7 @@ import operator
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from quorumlog.client.base.arguments import OFFSET_MAX, shown
-from quorumlog.client.base.duration import parse_duration
+from quorumlog.client.base.arguments import OFFSET_MAX, parse_duration, shown
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.proto import service_pb2
 

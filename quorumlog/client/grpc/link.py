@@ -1,4 +1,4 @@
-"""GrpcLink: the Link that uses gRPC."""
+"""GrpcLink: the Link that uses gRPC, and converts its errors to the client's."""
 
 from __future__ import annotations
 
@@ -7,27 +7,55 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+import grpc
 import grpc.aio
 from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2
 
 from quorumlog.client.base import causes, errors
-from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.causes import cause_of
+from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.link import ProduceStream, Response, being_cancelled, lost
+from quorumlog.client.connection.link import (
+    SMALL_BYTES,
+    Leader,
+    ProduceStream,
+    Response,
+    being_cancelled,
+    lost,
+    record_bytes,
+    refusal,
+)
 from quorumlog.client.connection.tls import Tls
-from quorumlog.client.connection.transfer_time import SMALL_BYTES, record_bytes
 from quorumlog.client.grpc.channels import Channels, OpenChannel, StreamPlaces
 from quorumlog.client.grpc.credentials import login_metadata
 from quorumlog.client.grpc.methods import Methods
 from quorumlog.client.grpc.silence_watch import SilenceWatch
-from quorumlog.client.grpc.translate import from_rpc, leader_of
-from quorumlog.proto import protocol, service_pb2
+from quorumlog.proto import error_details, protocol, service_pb2
+from quorumlog.proto.error_details_pb2 import ErrorInfo
 
 _NO_FORWARD = (protocol.NO_FORWARD, "1")
 _PROBE_S = 2.0  # as long as one attempt to connect may take
 
 _Metadata = tuple[tuple[str, str | bytes], ...]
+
+# A status without ErrorInfo comes from gRPC itself, not from a node.
+_BY_STATUS: dict[grpc.StatusCode, type[QuorumlogError]] = {
+    grpc.StatusCode.UNAVAILABLE: errors.ConnectionFailed,
+    grpc.StatusCode.DEADLINE_EXCEEDED: errors.Timeout,
+    grpc.StatusCode.CANCELLED: errors.Unavailable,
+    grpc.StatusCode.UNKNOWN: errors.Unavailable,  # how a stream ends when its node dies
+    grpc.StatusCode.INTERNAL: errors.Unavailable,
+    grpc.StatusCode.UNIMPLEMENTED: errors.Unsupported,
+    grpc.StatusCode.RESOURCE_EXHAUSTED: errors.RecordTooLarge,  # gRPC's own limit on a message's size
+    grpc.StatusCode.NOT_FOUND: errors.InvalidRequest,
+    grpc.StatusCode.INVALID_ARGUMENT: errors.InvalidRequest,
+    grpc.StatusCode.PERMISSION_DENIED: errors.PermissionDenied,
+    grpc.StatusCode.UNAUTHENTICATED: errors.Unauthenticated,
+    grpc.StatusCode.DATA_LOSS: errors.DataDamaged,
+}
+_TOO_MANY_CALLS = "Concurrent RPC limit exceeded"  # also RESOURCE_EXHAUSTED: only the text differs
+_UNKNOWN_METHOD = f"check that this is a quorumlog client port; if it is, {protocol.UPGRADE_STEP}"
 
 
 class GrpcLink:
@@ -218,3 +246,43 @@ class GrpcStream(ProduceStream):
 def _cancellations() -> int:
     task = asyncio.current_task()
     return 0 if task is None else task.cancelling()
+
+
+def from_rpc(error: grpc.aio.AioRpcError, address: str) -> QuorumlogError:
+    """Return the error for a failed call to `address`, with the gRPC error as its cause."""
+    info = error_info(error)
+    if info is not None:
+        translated = refusal(info.reason, error.details() or "", info.metadata, address)
+    elif _TOO_MANY_CALLS in (error.details() or ""):
+        cause = "the node has reached limits.concurrent_calls"
+        translated = errors.Busy(cause, attempts=[Attempt(address, cause)])
+    else:
+        cause = cause_of(error.details() or error.code().name)
+        kind = _BY_STATUS.get(error.code(), QuorumlogError)
+        hint = _UNKNOWN_METHOD if kind is errors.Unsupported else ""
+        translated = kind(cause, attempts=[Attempt(address, cause)], hint=hint)
+    translated.__cause__ = error
+    return translated
+
+
+def error_info(error: grpc.aio.AioRpcError) -> ErrorInfo | None:
+    """Return why a node refused the call, or None if the status is not a node's."""
+    for key, value in error.trailing_metadata() or ():
+        if key == error_details.DETAILS_KEY and isinstance(value, bytes):
+            unpacked = error_details.unpack(value)
+            if unpacked is None:
+                return None
+            status, info = unpacked
+            # A proxy that rewrites the status leaves the node's details beside it.
+            is_nodes_own = (status.code, status.message) == (error.code().value[0], error.details())
+            return info if is_nodes_own else None
+    return None
+
+
+def leader_of(metadata: Any) -> Leader | None:
+    """Return the leader that trailing metadata names, if any."""
+    for key, value in metadata or ():
+        if key == protocol.LEADER and " " in value:
+            node_id, _, address = value.partition(" ")
+            return Leader(node_id, address)
+    return None

@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import Headers, callback, shown
@@ -30,7 +30,6 @@ from quorumlog.client.base.retries import MAX_ATTEMPTS_KEPT, Backoff, unique
 from quorumlog.client.connection.link import refusal
 from quorumlog.client.producer.batch import RECORD_OVERHEAD_BYTES, Batch, buffered_size
 from quorumlog.client.producer.deliveries import OnDelivery
-from quorumlog.client.producer.lone import Lone, LoneRecord, OnLone
 from quorumlog.client.producer.partitioner import Partitioner
 from quorumlog.client.producer.stream import MAX_SEQUENCE, Identity, PartitionStream
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
@@ -40,6 +39,22 @@ from quorumlog.proto.encode import Pieces, produce_request, topic_batch
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.protocol import MIB, RECORD_BYTES_MAX
 from quorumlog.proto.token import Token
+
+# The fast path serves a caller that waits for each acknowledgement before it sends the next record. While
+# nothing else is buffered or in flight, the core sends such a record and handles its acknowledgement without
+# building a Batch. Before anything else happens (another record, a flush, a rejection, a lost stream, a
+# timeout, a close), the core adopts the record: it becomes a batch in flight, with the sequence and
+# correlation id that it was sent with. So retries, ordering and failures have only one implementation.
+
+# Called once: with the record's metadata when it is acknowledged, or with its batch when it is adopted.
+OnLone: TypeAlias = Callable[[RecordMetadata | Batch], None]
+
+# Value, key, headers, timestamp, size in the buffer, and when it was accepted.
+LoneRecord: TypeAlias = tuple[bytes | None, bytes | None, Headers, int, int, float]
+
+# Its stream, the record, its send time and its callback. These are plain tuples, because each record needs
+# one.
+Lone: TypeAlias = tuple[PartitionStream, LoneRecord, float, OnLone]
 
 MAX_REQUESTS = 8  # in flight at once: enough to fill a 1 ms round trip, few enough to repeat after a failure
 REQUEST_BYTES = MIB  # no further batch is added to a request above this size

@@ -4,7 +4,7 @@ queue.py      AsyncQueue: iterates over jobs, or calls a handler for each
 job.py        AsyncJob: one record, with ack(), nack() and term()
 workers.py    Workers: runs a handler for several jobs concurrently
 sender.py     JobSender: enqueues immediate and delayed jobs
-settings.py   apply_settings(): applies the options of queue() to an existing group
+options.py    QueueOptions, and how they are applied to an existing group
 view.py       QueueView: inspects jobs without consuming them
 
 jobs.py       QueueJobs: holds and prefetches the jobs that the leader has assigned

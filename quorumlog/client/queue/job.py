@@ -7,8 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeAlias
 
 from quorumlog.client.base import errors
-from quorumlog.client.base.arguments import text, whole_number
-from quorumlog.client.base.duration import duration_ms
+from quorumlog.client.base.arguments import duration_ms, text, whole_number
 from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.queue.outcomes import Failed, JobPlace

@@ -18,10 +18,9 @@ from quorumlog.client.base.records import Record
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.deserializers import Deserialized, Deserializers
 from quorumlog.client.consumer.group.stream import MemberStream
-from quorumlog.client.queue.delayed import as_sent, is_too_late
 from quorumlog.client.queue.job import AsyncJob, CallSoon
 from quorumlog.client.queue.outcomes import Failed, JobPlace, Outcomes
-from quorumlog.client.queue.reading import JobReader
+from quorumlog.client.queue.reading import JobReader, as_sent, is_too_late
 from quorumlog.proto import service_pb2
 
 log = logging.getLogger("quorumlog.client")

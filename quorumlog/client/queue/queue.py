@@ -23,10 +23,9 @@ from quorumlog.client.consumer.group.membership import Membership
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.jobs import QueueJobs
-from quorumlog.client.queue.options import QueueOptions
+from quorumlog.client.queue.options import QueueOptions, apply_settings
 from quorumlog.client.queue.outcomes import Failed
 from quorumlog.client.queue.sender import JobSender
-from quorumlog.client.queue.settings import apply_settings
 from quorumlog.client.queue.workers import Process, Workers
 
 

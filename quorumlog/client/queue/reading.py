@@ -1,10 +1,10 @@
-"""Fetching the records of queue jobs."""
+"""Fetches the records of queue jobs, and interprets their delay and expiry headers."""
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 from quorumlog.client.base.errors import OffsetOutOfRange, Unavailable
 from quorumlog.client.base.records import Record, RecordBatch
@@ -12,6 +12,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.cursor import check_arrived, unreadable
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, ParsedBatch, readable_encodings
+from quorumlog.proto.delays import EXPIRES_HEADER, PREFIX, TOPIC_HEADER
 
 _FETCH_BYTES: Final = 64 * 1024  # a node returns whole batches, and later ones may be for other workers
 _KEPT_BYTES: Final = 24 << 20  # of memory; the response that is being read is kept whatever its size
@@ -134,3 +135,25 @@ class JobReader:
         self._memory_bytes += response.memory_bytes
         while len(responses) > _KEPT_RESPONSES or (self._memory_bytes > _KEPT_BYTES and len(responses) > 1):
             self._memory_bytes -= responses.pop().memory_bytes
+
+
+def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
+    """Return a record with the topic that it was originally sent to."""
+    if not record.topic.startswith(PREFIX):
+        return record
+    sent_to = next((value.decode() for name, value in record.headers if name == TOPIC_HEADER), record.topic)
+    headers = tuple(each for each in record.headers if each[0] != TOPIC_HEADER)
+    return record._replace(topic=sent_to, headers=headers)
+
+
+def is_too_late(record: Record[Any, Any], stored_in: str, now_ms: int) -> bool:
+    """Return whether a job has expired at `now_ms`, in cluster time. `stored_in` is its actual topic.
+
+    A delayed job's deadline is in cluster time. Any other job's is by the sender's clock, like its timestamp,
+    so the append time shows that clock's offset.
+    """
+    if not stored_in.startswith(PREFIX):
+        now_ms += record.timestamp_ms - record.append_time_ms
+    return any(
+        name == EXPIRES_HEADER and value.isdigit() and int(value) < now_ms for name, value in record.headers
+    )

@@ -9,14 +9,12 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from quorumlog.client.base import errors
-from quorumlog.client.base.arguments import HeadersArgument, header_pairs, shown, whole_number
-from quorumlog.client.base.duration import duration_ms
+from quorumlog.client.base.arguments import HeadersArgument, duration_ms, header_pairs, shown, whole_number
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.client.queue.job import MAX_DELAY_MS
-from quorumlog.client.queue.options import QueueOptions
-from quorumlog.client.queue.settings import apply_settings
+from quorumlog.client.queue.options import QueueOptions, apply_settings
 from quorumlog.proto import service_pb2
 from quorumlog.proto.delays import EXPIRES_HEADER, TOPIC_HEADER, lane_of
 

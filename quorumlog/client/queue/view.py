@@ -9,8 +9,7 @@ from typing import Any, Literal, TypeAlias, get_args
 from quorumlog.client.base import errors
 from quorumlog.client.base.records import Record
 from quorumlog.client.connection.connection import Connection
-from quorumlog.client.queue.delayed import as_sent
-from quorumlog.client.queue.reading import JobReader
+from quorumlog.client.queue.reading import JobReader, as_sent
 from quorumlog.proto import service_pb2
 from quorumlog.proto.dead_letters import ATTEMPTS_HEADER, GROUP_HEADER
 from quorumlog.proto.delays import PREFIX, READY

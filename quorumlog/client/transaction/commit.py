@@ -15,8 +15,7 @@ from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.producer.core import CODECS, POLICY_NAMES, ProducerOptions
 from quorumlog.client.producer.outgoing import preparation
-from quorumlog.client.producer.partition_choice import PartitionChoice
-from quorumlog.client.producer.partitioner import Partitioner
+from quorumlog.client.producer.partitioner import PartitionChoice, Partitioner
 from quorumlog.client.tracing.activation import trace_injector
 from quorumlog.client.transaction.content import Content, Placed
 from quorumlog.client.transaction.transactor import Attempt, Conditions, Transactor, without_offsets

@@ -6,8 +6,7 @@ import click
 
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import client_of
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, OneOf, command
+from quorumlog.command.shell.parser import Group, OneOf, Options, command
 from quorumlog.command.terminal.output import print_result, print_structured
 
 _ROLES = ("produce", "consume", "admin", "redact")

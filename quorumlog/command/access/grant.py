@@ -1,16 +1,77 @@
-"""`quorumlog grant ls | add | rm`."""
+"""`quorumlog grant ls | add | rm` and `quorumlog role ls | create | delete`."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
 import click
 
-from quorumlog.command.access.rights import GROUPS, PRODUCERS, ROLES, TOPICS, columns, rights_of
 from quorumlog.command.shell.common_options import CONNECTION, CONSISTENCY, OUTPUT
+from quorumlog.command.shell.completions import complete_topics
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.numbers import whole
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, command
+from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
+from quorumlog.proto import identity
+
+if TYPE_CHECKING:
+    from quorumlog.client.base.access import Rights
+
+BUILT_IN = frozenset(identity.ROLES)
+ROLES = click.argument("roles", metavar="ROLES")
+TOPICS = click.option(
+    "--topics",
+    metavar="NAME,...",
+    multiple=True,
+    shell_complete=complete_topics,
+    help="limit to these topics; * is a wildcard (default: all topics, and the cluster itself)",
+)
+GROUPS = click.option(
+    "--groups",
+    metavar="NAME,...",
+    multiple=True,
+    help="limit to these consumer groups (default: all; with --topics, none)",
+)
+PRODUCERS = click.option(
+    "--producers",
+    metavar="NAME,...",
+    multiple=True,
+    help="limit to these producer names (default: all; with --topics, none)",
+)
+
+
+def rights_of(options: Options) -> dict[str, Any]:
+    """Return the permissions in the options as keyword arguments for the client."""
+    return {
+        "roles": _split([options.roles]),
+        "topics": _split(options.topics),
+        "groups": _split(options.groups),
+        "producers": _split(options.producers),
+    }
+
+
+def columns(rights: Rights) -> list[str]:
+    """Return the cells for a table: roles, topics, groups, producers."""
+    if any(role not in BUILT_IN for role in rights.roles):  # see `role ls` for what a named role covers
+        everything = (
+            "as in the role" if BUILT_IN.isdisjoint(rights.roles) else "all; named roles: as in the role"
+        )
+    else:
+        everything = "all"
+    usual = "-" if rights.topics else everything
+    cells = (rights.groups, rights.producers)
+    return [
+        ",".join(rights.roles),
+        ",".join(rights.topics) or everything,
+        *(",".join(each) or usual for each in cells),
+    ]
+
+
+def _split(texts: Sequence[str]) -> list[str] | None:
+    """Split comma-separated names. An empty value, such as an unset variable, gives [], which is rejected."""
+    names = [[each.strip() for each in text.split(",") if each.strip()] for text in texts]
+    return ([] if [] in names else [each for part in names for each in part]) if texts else None
 
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog grant ls")
@@ -73,3 +134,53 @@ async def remove(options: Options) -> int:
 
 
 grant = Group("grant", "Manage access control: grant roles to clients.", list_grants, add, remove)
+
+
+@command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog role ls")
+async def list_roles(options: Options) -> int:
+    """List the custom roles."""
+    async with client_of(options) as client:
+        roles = await client.list_roles(consistency=options.consistency)
+    if print_structured(roles, options.output):
+        return 0
+    if not roles:
+        print_info("no custom roles; the built-in roles are produce, consume, admin and redact")
+        return 0
+    rows = [[name, *columns(rights)] for name, rights in roles.items()]
+    print_table(["NAME", "ROLES", "TOPICS", "GROUPS", "PRODUCERS"], rows)
+    return 0
+
+
+@command(
+    "create",
+    "",
+    CONNECTION,
+    example=(
+        "quorumlog role create shop produce,consume --topics 'orders*' --groups shop",
+        "quorumlog grant add 'till-*' shop",
+    ),
+)
+@click.argument("name", metavar="NAME")
+@ROLES
+@TOPICS
+@GROUPS
+@PRODUCERS
+async def create(options: Options) -> int:
+    """Create or replace a role, a named set of permissions."""
+    async with client_of(options) as client:
+        await client.set_role(options.name, **rights_of(options))
+    print_result(f"saved role {options.name} (roles={options.roles})")
+    return 0
+
+
+@command("delete", "", CONNECTION, aliases=("rm",), example="quorumlog role delete shop")
+@click.argument("name", metavar="NAME")
+async def delete(options: Options) -> int:
+    """Delete a role that no grant uses."""
+    async with client_of(options) as client:
+        await client.delete_role(options.name)
+    print_result(f"deleted role {options.name}")
+    return 0
+
+
+role = Group("role", "Manage custom roles, which are named sets of permissions.", list_roles, create, delete)

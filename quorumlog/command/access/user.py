@@ -10,10 +10,15 @@ import click
 from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, CONSISTENCY, OUTPUT
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, command
-from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
-from quorumlog.command.terminal.times import local, readable
+from quorumlog.command.shell.parser import Group, Options, command
+from quorumlog.command.terminal.output import (
+    local,
+    print_info,
+    print_result,
+    print_structured,
+    print_table,
+    readable,
+)
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient

@@ -13,8 +13,7 @@ from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import MAX_INT32, seconds, size, whole
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Argument, Command, Group, OneOf, Parameters, command
+from quorumlog.command.shell.parser import Argument, Command, Group, OneOf, Options, Parameters, command
 from quorumlog.command.terminal.output import (
     pluralize,
     print_error,

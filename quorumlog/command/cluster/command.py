@@ -14,15 +14,14 @@ from quorumlog.command.cluster.members import (
     members,
     print_notes,
     remove,
+    reset,
     set_address,
     transfer,
 )
-from quorumlog.command.cluster.reset import reset
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.completions import complete_topics
 from quorumlog.command.shell.connection import client_of
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, command
+from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.terminal.node_notes import (
     ASK_A_MEMBER,
     ROLE_STYLES,

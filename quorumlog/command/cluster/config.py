@@ -9,8 +9,7 @@ import click
 from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, OUTPUT
 from quorumlog.command.shell.completions import complete_nodes
 from quorumlog.command.shell.connection import client_of, run
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Argument, Group, command
+from quorumlog.command.shell.parser import Argument, Group, Options, command
 from quorumlog.command.shell.retention_preview import cluster_loss, declined_loss
 from quorumlog.command.terminal.output import print_result, print_structured, print_table
 

@@ -1,1 +1,1 @@
-"""`quorumlog consume` and `tail`: printer.py prints records; record_format.py compiles templates."""
+"""`quorumlog consume` and `tail`: command.py reads the records; printer.py formats and prints them."""

@@ -15,8 +15,7 @@ from quorumlog.command.shell.completions import complete_groups, complete_nodes,
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import MAX_INT32, MAX_INT63, whole
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import command
+from quorumlog.command.shell.parser import Options, command
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient

@@ -12,8 +12,7 @@ from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.help_page import examples
 from quorumlog.command.shell.numbers import first_port, node_count
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, command
+from quorumlog.command.shell.parser import Group, Options, command
 
 if TYPE_CHECKING:
     from quorumlog.command.dev.cluster import DevCluster

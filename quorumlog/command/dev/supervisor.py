@@ -15,8 +15,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from quorumlog.command.dev.cluster import take_lock
-from quorumlog.command.dev.state import DevState, read_state
+from quorumlog.command.dev.cluster import DevState, read_state, take_lock
 from quorumlog.local.cluster import ProcessCluster
 from quorumlog.local.process import NodeProcess
 

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import servers_of, tls_of
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import command
+from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.terminal.output import pluralize, print_result, print_structured
 
 if TYPE_CHECKING:

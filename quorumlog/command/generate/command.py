@@ -15,8 +15,7 @@ from quorumlog.command.shell.completions import complete_directories
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, tls_of
 from quorumlog.command.shell.numbers import whole
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Argument, Group, OneOf, command
+from quorumlog.command.shell.parser import Argument, Group, OneOf, Options, command
 from quorumlog.command.terminal.output import print_info, print_result, print_stderr
 
 _FASTER_MAX = 1_000
@@ -102,7 +101,7 @@ def _why_left_out(node: NodeStatus) -> str:
 )
 def alerts(options: Options) -> int:
     """Write the alerting and recording rules for Prometheus."""
-    from quorumlog.command.generate.rule_file import NAME, rule_file
+    from quorumlog.command.generate.alerts import NAME, rule_file
 
     return _write(options, {NAME: rule_file(options.runbooks, options.faster)})
 

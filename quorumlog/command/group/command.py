@@ -18,8 +18,7 @@ from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import seconds
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import Group, OneOf, command
+from quorumlog.command.shell.parser import Group, OneOf, Options, command
 from quorumlog.command.terminal.output import (
     exact_duration,
     pluralize,

@@ -12,16 +12,16 @@ import click
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.completions import complete_files, complete_groups, complete_topics
 from quorumlog.command.shell.connection import client_of
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import command
+from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.terminal.output import (
+    local,
     pluralize,
     print_info,
     print_result,
     print_structured,
     print_table,
+    readable,
 )
-from quorumlog.command.terminal.times import local, readable
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient

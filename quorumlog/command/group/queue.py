@@ -14,8 +14,7 @@ from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.numbers import seconds
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import OneOf, command
+from quorumlog.command.shell.parser import OneOf, Options, command
 from quorumlog.command.terminal.output import (
     exact_duration,
     format_duration,

@@ -1,1 +1,1 @@
-"""`quorumlog local`: smoke.py tests a cluster on this machine with the lines of input.py."""
+"""`quorumlog local`: smoke.py tests a cluster on this machine with the lines of a real file."""

@@ -7,8 +7,7 @@ import click
 from quorumlog.command.shell.completions import complete_directories, complete_files
 from quorumlog.command.shell.connection import run
 from quorumlog.command.shell.numbers import first_port, node_count
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import command
+from quorumlog.command.shell.parser import Options, command
 
 
 @command(

@@ -1,1 +1,1 @@
-"""`quorumlog produce`: line_producer.py sends; lines.py, input_format.py and json_format.py parse lines."""
+"""`quorumlog produce`: line_producer.py reads and sends; lines.py splits; line_parser.py parses."""

@@ -8,8 +8,7 @@ from quorumlog.command.shell.common_options import CONNECTION
 from quorumlog.command.shell.completions import complete_files, complete_topics
 from quorumlog.command.shell.connection import run
 from quorumlog.command.shell.numbers import MAX_INT32, timeout, whole
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import OneOf, command
+from quorumlog.command.shell.parser import OneOf, Options, command
 
 _DEFAULT_DELIVERY_TIMEOUT_S = 30.0  # shorter than that of the library: the user waits
 

@@ -2,24 +2,187 @@
 
 from __future__ import annotations
 
+import base64
+import binascii
 import os
 import re
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Any
 
+from quorumlog.client.base.arguments import TIMESTAMP_MS_MAX
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.command.produce.csv_format import CsvFormat
-from quorumlog.command.produce.input_format import InputFormat
-from quorumlog.command.produce.json_format import JsonFormat, KeyedJson
 from quorumlog.command.produce.lines import LineSplitter
+from quorumlog.command.shell.exact_json import Number, dumps, loads
 from quorumlog.command.shell.ignored_options import given, warn_ignored
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.templates import parse_escapes
+from quorumlog.command.shell.parser import Options
+from quorumlog.command.shell.templates import Field, Part, parse_escapes, parse_template
 from quorumlog.command.terminal.output import print_stderr
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.text import TextStream
 
+# A record's old position does not determine its new one; "timestamp" only repeats timestamp_ms.
+_IGNORED = {"topic", "partition", "offset", "append_time_ms", "timestamp"}
+_USED = {"key", "key_base64", "value", "value_base64", "headers", "timestamp_ms"}
+
+LETTERS = {
+    "k": "key",
+    "v": "value",
+    "s": "value",
+    "p": "partition (empty: by key, or round-robin without a key)",
+    "T": "timestamp in ms (empty: now)",
+    "h": "headers as name=value,...",
+}
+_SAME = {"s": "v"}
+_MAX_DIGITS = len(str(TIMESTAMP_MS_MAX))  # int() refuses thousands of digits
+
 # A byte of a value takes up to 6 bytes in JSON, and a header of one byte takes 33.
 _JSON_GROWTH = 34
+
+
+class JsonFormat:
+    """Converts objects to records: key, value, headers and timestamp_ms."""
+
+    def parse(self, line: bytes) -> ProducerRecord:
+        """Parse a line. Raises ValueError, with a message for the user."""
+        given = loads(line)
+        if not isinstance(given, dict) or not {"value", "value_base64"} & given.keys():
+            raise ValueError('expected an object with "value" or "value_base64", as consume -J prints it')
+        if unknown := sorted(given.keys() - _IGNORED - _USED):
+            raise ValueError(f"unknown field {unknown[0]!r}; valid fields: {', '.join(sorted(_USED))}")
+        stamp = given.get("timestamp_ms")
+        if stamp is not None and not (isinstance(stamp, Number) and stamp.text.lstrip("-").isdecimal()):
+            raise ValueError(f"timestamp_ms: expected a whole number, got {stamp!r}")
+        headers = given.get("headers") or []
+        if not isinstance(headers, list):
+            raise ValueError(f"headers: expected a list, got {headers!r}")
+        return ProducerRecord(
+            value=_content(given, "value"),
+            key=_content(given, "key"),
+            headers=tuple(_json_header(each) for each in headers),
+            timestamp_ms=None if stamp is None else int(stamp.text),
+        )
+
+
+class KeyedJson:
+    """Takes each line as the value, byte for byte, and one of its fields as the key."""
+
+    def __init__(self, field: str) -> None:
+        self._field = field
+
+    def parse(self, line: bytes) -> ProducerRecord:
+        """Parse a line. Raises ValueError, with a message for the user."""
+        given = loads(line)
+        if not isinstance(given, dict) or self._field not in given:
+            raise ValueError(f"expected an object with the field {self._field!r}")
+        return ProducerRecord(line, _bytes(given[self._field]))
+
+
+def _json_header(given: object) -> tuple[str, bytes]:
+    if not isinstance(given, dict) or not isinstance(given.get("name"), str):
+        raise ValueError(f'headers: expected {{"name": ..., "value": ...}}, got {given!r}')
+    return given["name"], _content(given, "value") or b""
+
+
+def _content(given: dict[str, Any], name: str) -> bytes | None:
+    """Return the bytes of a key or value. Other types than strings stay JSON: {"value": {"a": 1}}."""
+    encoded = given.get(f"{name}_base64")
+    if encoded is not None:
+        try:
+            return base64.b64decode(encoded, validate=True)
+        except (TypeError, binascii.Error):
+            raise ValueError(f"{name}_base64: expected base64, got {encoded!r}") from None
+    return _bytes(given.get(name))
+
+
+def _bytes(content: object) -> bytes | None:
+    if content is None or isinstance(content, str):
+        return None if content is None else content.encode()
+    return dumps(content).encode()
+
+
+class InputFormat:
+    """A compiled template. A field ends at the next separator, the last one at the end of the line."""
+
+    def __init__(self, template: str) -> None:
+        """Compile a template. Raises ValueError, with a message for the user."""
+        parts = _of_one_line(parse_template(template, LETTERS))
+        fields = [_SAME.get(part.letter, part.letter) for part in parts if isinstance(part, Field)]
+        if not fields:
+            raise ValueError(f"{template!r} has no field, such as %v")
+        for letter in fields:
+            if fields.count(letter) > 1:
+                raise ValueError(f"{template!r} has %{letter} twice")
+        for before, after in pairwise(parts):
+            if isinstance(before, Field) and isinstance(after, Field):
+                raise ValueError(f"%{before.letter}%{after.letter}: put a separator between them")
+        self._template = template
+        self._before = parts[0] if isinstance(parts[0], bytes) else b""
+        separators = [part for part in parts[1:] if isinstance(part, bytes)]
+        separators += [b""] * (len(fields) - len(separators))  # no separator after the last field
+        self._fields = list(zip(fields, separators, strict=True))
+
+    def parse(self, line: bytes) -> ProducerRecord:
+        """Parse a line. Fields that the template lacks are None. Raises ValueError."""
+        found = self._split(line)
+        return ProducerRecord(
+            value=found.get("v"),
+            key=found.get("k"),
+            headers=_headers(found.get("h", b"")),
+            partition=_number("p", found.get("p", b"")),
+            timestamp_ms=_number("T", found.get("T", b"")),
+        )
+
+    def _split(self, line: bytes) -> dict[str, bytes]:
+        """Split a line into fields. Not by a regular expression: some lines could make it very slow."""
+        letter, after = self._fields[-1]
+        matches = line.startswith(self._before) and line.endswith(after)
+        rest = line[len(self._before) : len(line) - len(after)]
+        found = {}
+        for name, separator in self._fields[:-1]:
+            found[name], separated, rest = rest.partition(separator)
+            matches = matches and bool(separated)
+        if not matches or len(line) < len(self._before) + len(after):
+            raise ValueError(f"does not match {self._template!r}")
+        return {**found, letter: rest}
+
+
+def _of_one_line(parts: Sequence[Part]) -> list[Part]:
+    """Remove a newline at the end of the template: every record is a line."""
+    kept = list(parts)
+    if kept and isinstance(kept[-1], bytes):
+        kept[-1] = kept[-1].removesuffix(b"\n")
+        kept = kept if kept[-1] else kept[:-1]
+    if any(b"\n" in part for part in kept if isinstance(part, bytes)):
+        raise ValueError(r"a record is a line: \n is allowed only at the end")
+    return kept
+
+
+def _number(letter: str, text: bytes) -> int | None:
+    if not text:
+        return None
+    if not text.isdigit():
+        raise ValueError(f"%{letter}: expected a whole number, got {text.decode(errors='replace')!r}")
+    text = text.lstrip(b"0") or b"0"
+    if len(text) > _MAX_DIGITS or int(text) > TIMESTAMP_MS_MAX:
+        raise ValueError(f"%{letter}: expected at most {TIMESTAMP_MS_MAX}, got {text[:40].decode()}")
+    return int(text)
+
+
+def _headers(text: bytes) -> tuple[tuple[str, bytes], ...]:
+    return tuple(_template_header(each) for each in text.split(b",")) if text else ()
+
+
+def _template_header(text: bytes) -> tuple[str, bytes]:
+    name, equals, value = text.partition(b"=")
+    try:
+        if not equals or not name:
+            raise ValueError
+        return name.decode(), value
+    except ValueError:
+        raise ValueError(f"%h: expected name=value,..., got {text.decode(errors='replace')!r}") from None
 
 
 class LineEnds(TextStream):

@@ -16,7 +16,7 @@ import re
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from quorumlog.client.base.duration import parse_duration
+from quorumlog.client.base.arguments import parse_duration
 from quorumlog.client.base.errors import UnknownOption
 
 Bound: TypeAlias = "str | int | dt.datetime"  # "earliest", "latest", "+N"; N or -N; a time

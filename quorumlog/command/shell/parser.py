@@ -11,6 +11,7 @@ import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from types import SimpleNamespace
 from typing import Any
 
 import click
@@ -18,12 +19,26 @@ from click.shell_completion import CompletionItem
 
 from quorumlog.command.shell.help_page import Row, Section, examples, help_page, names_of, usage_of
 from quorumlog.command.shell.ignored_options import warn_not_taken, warn_repeated
-from quorumlog.command.shell.options import Options, options_of
 from quorumlog.command.shell.usage_errors import nearest, no_such_command
 from quorumlog.command.terminal.output import log_to_stderr, print_result, set_quiet
 from quorumlog.command.terminal.wording import use_parameters
 
 Parameters = Sequence[click.Parameter]
+
+
+class Options(SimpleNamespace):
+    """The options and arguments of one call."""
+
+
+def options_of(context: click.Context) -> Options:
+    """Merge the options of all levels: `quorumlog -s HOST topic ls` equals `quorumlog topic ls -s HOST`."""
+    values = dict(context.params)
+    while context.parent is not None:
+        context = context.parent
+        for name, value in context.params.items():
+            if values.get(name) is None:
+                values[name] = value
+    return Options(**values)
 
 
 class Argument(click.Argument):

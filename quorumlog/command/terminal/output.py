@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime as dt
 import json
 import os
 import re
@@ -12,8 +13,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from unicodedata import category, east_asian_width
 
-from quorumlog.command.terminal.control_bytes import visible_json, visible_text
-
 if TYPE_CHECKING:
     import logging
 
@@ -22,6 +21,11 @@ if TYPE_CHECKING:
 _quiet = False  # --quiet: set once, before a command runs
 
 _NUMBER = re.compile(r"(<=|>=)?\d[\d.,]*( \w+)?|-")  # may be a bound, have a unit, or be unknown
+
+_KEPT = "\n\t"
+_CONTROLS = [*range(0x20), 0x7F, *range(0x80, 0xA0)]  # C0, DEL, C1
+_VISIBLE = {code: f"\\x{code:02x}" for code in _CONTROLS if chr(code) not in _KEPT}
+_VISIBLE_JSON = {code: f"\\u{code:04x}" for code in _CONTROLS if chr(code) not in _KEPT}
 
 
 def print_structured(value: Any, output: str) -> bool:
@@ -240,3 +244,34 @@ def _made_visible(record: logging.LogRecord) -> bool:
     if sys.stderr.isatty():
         record.msg, record.args = visible_text(record.getMessage()), None
     return True
+
+
+def readable(time: dt.datetime) -> str:
+    """Return 2025-01-31T12:00:00.123+00:00, in the time's own zone."""
+    return time.isoformat(timespec="milliseconds")
+
+
+def local(time: dt.datetime) -> dt.datetime:
+    """Convert a time to the zone of this machine; keep it if the result is outside the years 1 to 9999."""
+    try:
+        return time.astimezone()
+    except (OverflowError, OSError, ValueError):
+        return time
+
+
+def visible(data: bytes) -> bytes:
+    """Return text that is safe for a terminal: control bytes, and bytes that are not UTF-8, as \\xHH."""
+    return visible_text(data.decode("utf-8", "backslashreplace")).encode()
+
+
+def visible_text(text: str) -> str:
+    """Escape control characters as \\xHH, so that a record cannot send commands to a terminal.
+
+    Newlines and tabs are kept. Output to a pipe or file is never escaped.
+    """
+    return text.translate(_VISIBLE)
+
+
+def visible_json(text: str) -> str:
+    """Return JSON with control characters written as \\u00HH; JSON itself allows some of them."""
+    return text.translate(_VISIBLE_JSON)

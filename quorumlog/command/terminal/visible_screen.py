@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
 
-from quorumlog.command.terminal.control_bytes import visible_text
+from quorumlog.command.terminal.output import visible_text
 
 
 class VisibleScreen:

@@ -12,8 +12,7 @@ import click
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import servers_of, tls_of
 from quorumlog.command.shell.numbers import MAX_INT32, whole
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import command
+from quorumlog.command.shell.parser import Options, command
 
 if TYPE_CHECKING:
     import asyncio

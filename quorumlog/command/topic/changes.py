@@ -14,20 +14,20 @@ from quorumlog.command.shell.completions import complete_topics
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.numbers import MAX_INT32, size, whole
-from quorumlog.command.shell.options import Options
-from quorumlog.command.shell.parser import command
+from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.shell.retention_preview import declined_loss, topic_loss
 from quorumlog.command.terminal.output import (
     exact_duration,
     exact_size,
     format_size,
+    local,
     pluralize,
     print_info,
     print_result,
     print_stderr,
     print_structured,
+    readable,
 )
-from quorumlog.command.terminal.times import local, readable
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe import Topic
