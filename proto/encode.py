@@ -1,9 +1,9 @@
-"""Encodes a ProduceRequest with one join.
+"""Encodes a ProduceRequest with a single join of byte strings.
 
-A protobuf message would copy each body twice more. The request holds its batches in field 1, and a batch ends
-with its body, in field 4:
+Through a protobuf message, each body would be copied twice more. The request holds its batches in field 1,
+and a batch ends with its body, in field 4:
 
-    { 0x0a size ( the batch's other fields, 0x22 size body ) }*  the request's other fields
+    { 0x0a size ( the batch's other fields, 0x22 size body ) }*  the message's other fields
 """
 
 from __future__ import annotations

@@ -29,7 +29,6 @@ BATCH_BYTES_MAX: Final = 8 * MIB  # of a body, compressed or not: a consumer hol
 ENTRY_BYTES_MAX: Final = 16 * MIB  # of an entry's payload: a whole batch and its neighbours in a group commit
 # The limit of a message in either direction: the largest batch, or an entry's worth of small ones.
 MESSAGE_BYTES_MAX: Final = 20 * MIB
-FETCH_BYTES_DEFAULT: Final = MIB  # of bodies in a FetchResponse: gRPC's throughput peaks there
 FETCH_BYTES_MAX: Final = BATCH_BYTES_MAX
 PRODUCE_BATCHES_MAX: Final = 4096  # in a request: each costs a future and a result on the node
 TRANSACTION_BATCHES_MAX: Final = 4096  # and guards: bounds the work of applying it
@@ -52,5 +51,4 @@ STREAMS_PER_CONNECTION: Final = STREAMS_PER_CONNECTION_MAX // 2
 SPAN_SCHEMA: Final = "https://opentelemetry.io/schemas/1.44.0"
 
 CLIENT_PORT: Final = 9650
-PEER_PORT: Final = 9651
 DEFAULT_SERVERS: Final = f"localhost:{CLIENT_PORT}"

@@ -66,7 +66,6 @@ from quorumlog.storage.frame import (
     count_frames,
     indexes_of_kind,
     iterate_frames,
-    parse_frames,
 )
 from quorumlog.storage.index import Index
 from quorumlog.storage.manifest import LogIdentity, Manifest
@@ -76,6 +75,7 @@ from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from quorumlog.storage.watermark import ReadSlots, encode_slot
 from tests.kafka import wire as kafka_wire
+from tests.storage.model import parse_frames
 
 MIB = 1024 * 1024
 IDENTITY = LogIdentity(b"fuzzed cluster!!", 0)

@@ -1,4 +1,4 @@
-"""The encoders that use one join write the same bytes as protobuf."""
+"""The encoder that uses one join writes the same bytes as protobuf."""
 
 from __future__ import annotations
 

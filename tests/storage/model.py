@@ -9,7 +9,7 @@ from pathlib import Path
 
 from quorumlog.storage.files import FileSystem
 from quorumlog.storage.format import FRAME_HEADER_BYTES, KIND_COMMANDS, STARTS_SEGMENT
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.frame import Frame, check_link, iterate_frames
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
 from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
 from quorumlog.storage.segment_header import SegmentHeader
@@ -224,3 +224,15 @@ class Model:
         assert again.recovery.is_clean
         assert same(contents(again)) == before + added
         again.close()
+
+
+def parse_frames(buffer: bytes, *, expect_index: int, previous_chain: int, previous_term: int) -> list[Frame]:
+    """Return the frames from `expect_index` on, which must continue the entry before. Raises BadFrame."""
+    frames = []
+    position = 0
+    for frame in iterate_frames(buffer, expect_index):
+        check_link(frame, position, frame.index, previous_chain, previous_term)
+        frames.append(frame)
+        position += frame.size
+        previous_chain, previous_term = frame.chain, frame.term
+    return frames

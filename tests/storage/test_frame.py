@@ -22,9 +22,9 @@ from quorumlog.storage.frame import (
     indexes_of_kind,
     iterate_frames,
     parse_frame,
-    parse_frames,
     parse_header,
 )
+from tests.storage.model import parse_frames
 
 
 def chained(payloads: list[list[bytes]], first: int = 1, term: int = 1, chain: int = 7) -> list[Frame]:

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("quorumlog.client")
 
-MAX_RECORDS: Final = 1_000  # in one step
 STEP_BYTES: Final = 4 * MIB  # a third of a transaction: results may be larger than their records
 _STEP_S_MAX: Final = 10.0  # a step that loses its partitions after this long counts as too slow
 _CONFIRM_MS: Final = 200  # before the leader is asked again whether the processor is idle
