@@ -94,7 +94,7 @@ class Source:
         if not holds:
             raise self.corrupt(position, reason)
 
-    def sum_up(self, position: int, end: int) -> Generator[int, None, int]:
+    def checksum(self, position: int, end: int) -> Generator[int, None, int]:
         """Return the crc32c of the bytes between two positions, or up to the file's end."""
         crc = 0
         while position < end and (data := self.read(position, min(PIECE_BYTES, end - position))):
@@ -309,7 +309,7 @@ def check_index(source: Source, log: LogCheck) -> Steps:
     source.require(found == header, 0, "header: does not match the log file")
     size, expected = source.file.size(), INDEX_HEADER_BYTES + log.count * INDEX_SLOT.size
     source.require(size == expected, 0, f"size: expected {expected}, got {size}")
-    crc = yield from source.sum_up(INDEX_HEADER_BYTES, size)
+    crc = yield from source.checksum(INDEX_HEADER_BYTES, size)
     source.require(crc == log.slots_crc, INDEX_HEADER_BYTES, "slots: do not match the log file")
 
 
@@ -328,7 +328,7 @@ def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
         source.require(position == end, end, f"tables: expected at {end}, got {position}")
         end += count * OFFSET_INDEX_ROW.size
         end += (next_offset - first) * OFFSET_INDEX_ROW_NUMBER.size
-        crc = yield from source.sum_up(position, end)
+        crc = yield from source.checksum(position, end)
         source.require(crc == stated, position, f"tables crc: expected {stated:#010x}, got {crc:#010x}")
     source.require(end == size, end, f"size: expected {end}, got {size}")
 
@@ -339,7 +339,7 @@ def check_snapshot(source: Source, base: int) -> Steps:
     yield SNAPSHOT_HEADER_BYTES
     size, expected = source.file.size(), SNAPSHOT_HEADER_BYTES + header.size
     source.require(size == expected, 0, f"size: expected {expected}, got {size}")
-    crc = yield from source.sum_up(SNAPSHOT_HEADER_BYTES, size)
+    crc = yield from source.checksum(SNAPSHOT_HEADER_BYTES, size)
     source.require(
         crc == header.crc, SNAPSHOT_HEADER_BYTES, f"crc: expected {header.crc:#010x}, got {crc:#010x}"
     )

@@ -3,7 +3,7 @@
     StorageError
       NoSpace          the disk is full or no file can be opened; nothing was changed: retry later
       OutOfLog         the entry is not here: dropped by retention, truncated, or not yet appended
-      NotHere          an archive file has not yet been copied from another node
+      NotReplicated          an archive file has not yet been copied from another node
       KeyMissing       a batch needs an encryption key that is not here
       NotAuthentic     an encrypted batch was altered, checksums included
       Corrupt          a checksum or a structure is wrong; the file is quarantined: fetch it from a peer
@@ -40,7 +40,7 @@ class OutOfLog(StorageError):
         self.last = last
 
 
-class NotHere(StorageError):
+class NotReplicated(StorageError):
     """A file has not yet been copied from another node."""
 
 

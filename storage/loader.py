@@ -1,7 +1,7 @@
 """Loader: keeps the disk reads of a lookup off the event loop.
 
 Lookups are plain functions of the current state. Inside `Loader.attempt`, one that needs the disk raises
-Cold. The caller runs that read in a thread and repeats the lookup, which then finds the result. Results
+CacheMiss. The caller runs that read in a thread and repeats the lookup, which then finds the result. Results
 describe immutable files, so it does not matter what has changed in between. Outside an attempt, reads block.
 """
 
@@ -15,7 +15,7 @@ from quorumlog.storage.errors import StorageError
 _T = TypeVar("_T")
 
 
-class Cold(Exception):
+class CacheMiss(Exception):
     """A lookup needs a disk read. Reads with equal keys have equal results."""
 
     def __init__(self, key: Hashable, read: Callable[[], object]) -> None:
@@ -45,7 +45,10 @@ class Loader:
         return len(self._results or ())
 
     def attempt(self, lookup: Callable[[], _T], results: Mapping[Hashable, object]) -> _T:
-        """Run a lookup with the results of its earlier reads. Raises Cold, and what the lookup raises."""
+        """Run a lookup with the results of its earlier reads.
+
+        Raises CacheMiss, and what the lookup raises.
+        """
         self._results = results
         try:
             return lookup()
@@ -53,11 +56,11 @@ class Loader:
             self._results = None
 
     def load(self, key: Hashable, read: Callable[[], _T]) -> _T:
-        """Return the result of a thread-safe read. Raises Cold, and what the read raises."""
+        """Return the result of a thread-safe read. Raises CacheMiss, and what the read raises."""
         if self._results is None:
             return read()
         if key not in self._results:
-            raise Cold(key, read)
+            raise CacheMiss(key, read)
         result = self._results[key]
         if isinstance(result, StorageError):
             raise result

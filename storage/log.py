@@ -128,7 +128,7 @@ class Log(LogWriter):
             self._derived.write_offset_index(base, data)
         except SyncFailed as error:
             raise self._fail(error) from error
-        self._quarantine.lift(SealedFile(base, "view"))
+        self._quarantine.release(SealedFile(base, "view"))
         if snapshot is not None:
             self.write_snapshot(next_base, snapshot)
 
@@ -142,7 +142,7 @@ class Log(LogWriter):
             self._derived.write_snapshot(base, snapshot)
         except SyncFailed as error:
             raise self._fail(error) from error
-        self._quarantine.lift(SealedFile(base, "state"))
+        self._quarantine.release(SealedFile(base, "state"))
 
     def load_snapshot(self) -> tuple[int, bytes | None]:
         """Return the base at which replay starts and the newest usable snapshot, or (1, None).
@@ -364,7 +364,7 @@ class Log(LogWriter):
         """Release a file that has passed a full check. The next reader reopens it."""
         self._sealed.drop(file.base)
         self.offset_indexes.forget(file.base)
-        self._quarantine.lift(file)
+        self._quarantine.release(file)
 
     # Accepting a copied directory
 

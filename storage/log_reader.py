@@ -66,7 +66,7 @@ class LogReader:
         self._truncations = 0  # incremented at the start and end of each truncation
         archived = SegmentDirectory(directory.files, directory.path.parent / "archive")
         self.archive = Archive(archived, self._quarantine)
-        self.archive.look()
+        self.archive.scan()
         self.offset_indexes = OffsetIndexSet(self)
 
     # Content

@@ -4,7 +4,7 @@ Older records of some topics are read from the archive, even if their segments s
 
 The newest segment's offset index is in memory, as are those of finished segments until their files are
 durable. All others are memory-mapped on first use. The catalogue finds the file for an offset or a time;
-within a segment, a batch's position is computed. Every lookup may raise Cold: see loader.py.
+within a segment, a batch's position is computed. Every lookup may raise CacheMiss: see loader.py.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from quorumlog.storage.archive.archive import Archive
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.catalogue.extents import Extents
 from quorumlog.storage.catalogue.segments import SegmentCatalogue
-from quorumlog.storage.errors import Corrupt, NotHere
-from quorumlog.storage.loader import Cold
+from quorumlog.storage.errors import Corrupt, NotReplicated
+from quorumlog.storage.loader import CacheMiss
 from quorumlog.storage.offset_index import (
     ANY_TIMESTAMP,
     NO_TIMESTAMP,
@@ -143,7 +143,7 @@ class OffsetIndexSet:
         return offset_index.first_offset(topic_id, partition) or 0
 
     def earliest_offset(self, topic_id: int, partition: int) -> int:
-        """Return the first offset whose bytes are kept here. Raises Corrupt, NotHere."""
+        """Return the first offset whose bytes are kept here. Raises Corrupt, NotReplicated."""
         if self._archive_end(topic_id, partition):
             return 0  # records that the archive lacks are deleted on every node
         return self.first_logged_offset(topic_id, partition)
@@ -171,7 +171,7 @@ class OffsetIndexSet:
         the partition.
 
         `max_bytes` limits the total body size, but at least one batch is returned. Batches that begin at or
-        after `end_offset` are omitted. Raises Corrupt, NotHere.
+        after `end_offset` are omitted. Raises Corrupt, NotReplicated.
         """
         located = self._stored_rows((topic_id, partition), offset, max_bytes, max_rows, end_offset)
         return [(place, rewound(self.rewinds, row)) for place, row in located] if self.rewinds else located
@@ -196,7 +196,7 @@ class OffsetIndexSet:
                     offset_index.base,
                     offset_index.rows(topic_id, partition, offset, room, max_rows - len(located)),
                 )
-            except Cold:
+            except CacheMiss:
                 if located and self.loader.reads >= _READS_MAX:
                     break
                 raise
@@ -216,14 +216,14 @@ class OffsetIndexSet:
         return [each for each in located if each[1].base_offset < end_offset]
 
     def _check_joined(self, topic_id: int, partition: int, offset: int) -> None:
-        """Raise NotHere if the local log starts after an offset that it should have.
+        """Raise NotReplicated if the local log starts after an offset that it should have.
 
         This happens briefly on a node whose snapshot is older than its segments, until it learns of the
         archive files that hold the records in between.
         """
         first = self.first_logged_offset(topic_id, partition)
         if offset < first:
-            raise NotHere(
+            raise NotReplicated(
                 f"offsets {offset} to {first - 1} of topic {topic_id}/{partition} have not been backfilled "
                 "to this node yet"
             )
@@ -245,7 +245,7 @@ class OffsetIndexSet:
         archive = self._source.archive
         try:
             return archive.end(topic_id, partition)
-        except (Corrupt, NotHere):
+        except (Corrupt, NotReplicated):
             archived = archive.topics[topic_id]
             compacted = archived.progress.ends[partition : partition + 1] if archived.progress else ()
             return max((self.offset_at_segment(topic_id, partition, archived.next_base), *compacted))
@@ -255,7 +255,7 @@ class OffsetIndexSet:
     def sizes(self, topic_id: int, partition: int, start: int) -> tuple[int, int]:
         """Return a partition's retained bytes, and its obsolete bytes still on disk.
 
-        Raises Corrupt, NotHere.
+        Raises Corrupt, NotReplicated.
         """
         self._require_all(topic_id)
         tiers = self._tiers((topic_id, partition), start)
@@ -278,7 +278,7 @@ class OffsetIndexSet:
     ) -> tuple[int, int] | None:
         """Return base offset and append time of the first batch from `start` on with at least that time.
 
-        Raises Corrupt, NotHere.
+        Raises Corrupt, NotReplicated.
         """
         key, offset = (topic_id, partition), start
         while offset_index := self._offset_index_at(
@@ -321,7 +321,10 @@ class OffsetIndexSet:
             yield from extents.spans(first, timestamp_ms)
 
     def block_spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """Return the next blocks of rows from an offset on; none at the end. Raises Corrupt, NotHere."""
+        """Return the next blocks of rows from an offset on; none at the end.
+
+        Raises Corrupt, NotReplicated.
+        """
         key = topic_id, partition
         if (offset_index := self._offset_index_at(key, offset)) is None:
             return []
@@ -347,7 +350,7 @@ class OffsetIndexSet:
         return [(archived, offset), (logged, logged_from), (in_memory, max(logged_from, sealed_end))]
 
     def _require_all(self, topic_id: int) -> None:
-        """Raise Corrupt or NotHere if the catalogue lacks a file that may have records of the topic."""
+        """Raise Corrupt or NotReplicated if the catalogue lacks a file that may have records of the topic."""
         self.load_catalogue()
         if (archived := self.archive.topics.get(topic_id)) is not None:
             self.archive.require_all(topic_id)

@@ -88,7 +88,7 @@ class Quarantine:
                 corruption.file, corruption.position, corruption.entry, f"quarantined: {corruption.reason}"
             )
 
-    def lift(self, file: SealedFile) -> None:
+    def release(self, file: SealedFile) -> None:
         """Release a file that is intact again."""
         with self._lock:
             self._keep(lambda each: each != file)

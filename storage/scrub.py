@@ -90,7 +90,7 @@ class Scrub:
         sizes: dict[int, int] = {}
         for topic in list(log.archive.topics.values()):
             sizes.update(zip(topic.all_files, topic.all_sizes, strict=True))
-        costs = {ScrubPosition(_ARCHIVE, each): sizes.get(each, 0) for each in list(log.archive.here)}
+        costs = {ScrubPosition(_ARCHIVE, each): sizes.get(each, 0) for each in list(log.archive.local_files)}
         for base, next_base in pairwise(bases):
             with suppress(KeyError):  # it was dropped
                 costs[ScrubPosition(_SEGMENTS, base)] = log.size_of(base) + (next_base - base) * FRAME_COST

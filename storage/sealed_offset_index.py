@@ -158,7 +158,7 @@ class SealedOffsetIndex:
 
         Corruption found later goes to `report`. `mapped_from` is the file and position of `data`.
         """
-        self.loader: Loader | None = None  # if set, lookups may raise Cold, and belong to its thread
+        self.loader: Loader | None = None  # if set, lookups may raise CacheMiss, and belong to its thread
         self._report = report
         self._data = data.toreadonly()
         self._name = name

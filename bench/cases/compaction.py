@@ -19,7 +19,7 @@ from bench.result import Result
 from bench.run import Run
 from quorumlog.proto.batch import encode_columns
 from quorumlog.proto.child import python_child
-from quorumlog.storage.archive.order import RewriteRequest, RewriteResult, outcome_from_json
+from quorumlog.storage.archive.request import RewriteRequest, RewriteResult, outcome_from_json
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.offset_index import BatchRow

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorumlog.proto.child import python_child
-from quorumlog.storage.archive.order import Outcome, RewriteFailed, RewriteRequest, outcome_from_json
+from quorumlog.storage.archive.request import Outcome, RewriteFailed, RewriteRequest, outcome_from_json
 from quorumlog.storage.archive.writer import mark_of
 from quorumlog.storage.log import Log
 
@@ -35,7 +35,7 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
     communicating = asyncio.create_task(asyncio.to_thread(_communicate, process, orders))
     try:
         outcomes = await asyncio.shield(communicating)
-        archive.take_in_all(orders, outcomes)
+        archive.adopt_all(orders, outcomes)
     except BaseException:
         process.kill()
         await asyncio.wait([communicating])

@@ -27,7 +27,7 @@ from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import delays, entry_pb2
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
-from quorumlog.storage.archive.order import Outcome, RewriteRequest, RewriteResult
+from quorumlog.storage.archive.request import Outcome, RewriteRequest, RewriteResult
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.quarantine import SealedFile
 

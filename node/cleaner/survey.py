@@ -259,7 +259,7 @@ class Survey:
         archive = self._log.archive
         if self._differences is not (differences := archive.differences):
             self._differences = differences
-            for sum_ in self._origins.keys() - archive.here:
+            for sum_ in self._origins.keys() - archive.local_files:
                 self._files.pop(sum_, None)
                 del self._origins[sum_]
         known, self._listed = self._listed, {}

@@ -184,7 +184,7 @@ class Metrics:
         yield gauge(
             "archive_files",
             "Number of archive files, which hold older records of single topics.",
-            [({}, len(self._consensus.log.archive.here))],
+            [({}, len(self._consensus.log.archive.local_files))],
         )
         yield gauge(
             "archive_bytes",

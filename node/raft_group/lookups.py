@@ -97,7 +97,10 @@ class Lookups:
         return times
 
     async def measure(self, place: TopicPartition) -> service_pb2.PartitionMeasure:
-        """Measure the records of a partition that this node stores. Raises Corrupt, NotHere, Refusal."""
+        """Measure the records of a partition that this node stores.
+
+        Raises Corrupt, NotReplicated, Refusal.
+        """
         await yield_now()  # callers measure many partitions in a row
         measure, edges = await self._reader.look_up(partial(self._measure, place))
         start, end = place.partition.start_offset, place.partition.next_offset
@@ -107,7 +110,10 @@ class Lookups:
         return measure
 
     async def size(self, place: TopicPartition) -> int:
-        """Return a partition's retained bytes, without opening a file. Raises Corrupt, NotHere."""
+        """Return a partition's retained bytes on this node, without opening a file.
+
+        Raises Corrupt, NotReplicated.
+        """
         await yield_now()
         offset_indexes = self._offset_indexes
         return await self._reader.look_up(

@@ -81,7 +81,7 @@ async def _check_archive(log: Log, rate: int) -> AsyncIterator[service_pb2.Segme
     archive = log.archive
     listed = {each for topic in archive.topics.values() for each in topic.all_files}
     deadline = Deadline.after(_ARRIVAL_S)
-    for sum_ in sorted(listed, key=lambda each: (each not in archive.here, each)):
+    for sum_ in sorted(listed, key=lambda each: (each not in archive.local_files, each)):
         file, error = archive_file(sum_), ""
         while not (log.has_file(file) or deadline.is_over):  # noqa: ASYNC110 - no event reports an arrival
             await asyncio.sleep(_POLL_S)

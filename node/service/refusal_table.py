@@ -35,7 +35,7 @@ _REASONS: Final[tuple[tuple[type[Exception], Reason], ...]] = (
     (storage_errors.NoSpace, Reason.NO_SPACE),
     (storage_errors.KeyMissing, Reason.KEY_MISSING),
     (storage_errors.NotAuthentic, Reason.DATA_DAMAGED),
-    (storage_errors.NotHere, Reason.NOT_CAUGHT_UP),
+    (storage_errors.NotReplicated, Reason.NOT_CAUGHT_UP),
     (storage_errors.OutOfLog, Reason.OFFSET_OUT_OF_RANGE),  # retention was faster than the reader
     (batch.BadChecksum, Reason.BAD_CHECKSUM),
     (batch.BatchTooLarge, Reason.BATCH_TOO_LARGE),

@@ -19,7 +19,7 @@ from quorumlog.backup.lock import Lock
 from quorumlog.backup.target import FILES_AT_ONCE, MemoryFiles, Target
 from quorumlog.node.machine.feature_level import MERGE_LEVEL, TIMESTAMPS_LEVEL
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.storage.archive.order import RewriteRequest
+from quorumlog.storage.archive.request import RewriteRequest
 from quorumlog.storage.archive.writer import ArchiveWriter
 from quorumlog.storage.format import ROW_WITH_OFFSETS, new_archive_sum
 from quorumlog.storage.offset_index import BatchRow

@@ -17,7 +17,7 @@ from quorumlog.client.admin.groups import AsyncGroupAdmin
 from quorumlog.client.admin.topics import AsyncTopicAdmin
 from quorumlog.client.base import arguments, forking
 from quorumlog.client.base.callback_lock import exclusive
-from quorumlog.client.base.options import CLIENT_NAMES, CONSUMER_NAMES, PRODUCER_NAMES, with_given
+from quorumlog.client.base.options import CLIENT_NAMES, CONSUMER_NAMES, PRODUCER_NAMES, with_overrides
 from quorumlog.client.base.records import K, V
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
 from quorumlog.client.connection.endpoints import Route
@@ -108,7 +108,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             cluster,
             fast_wire,
         )
-        given = with_given(options, config or {}, CLIENT_NAMES)
+        given = with_overrides(options, config or {}, CLIENT_NAMES)
         link = WireLink if given.fast_wire else GrpcLink
         self._connection = Connection(given, link(given.client_id, given.tls))
         forking.keep_in_children(self._connection)
@@ -239,7 +239,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             key_serializer,
             value_serializer,
         )
-        given = with_given(options, config or {}, PRODUCER_NAMES)
+        given = with_overrides(options, config or {}, PRODUCER_NAMES)
         return AsyncProducer(self._connection, self._with_locks(given))
 
     def consumer(
@@ -330,7 +330,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             on_gap,
             offsets,
         )
-        given = with_given(options, config or {}, CONSUMER_NAMES)
+        given = with_overrides(options, config or {}, CONSUMER_NAMES)
         return AsyncConsumer(self._connection, topics, given)
 
     # Processing.

@@ -13,7 +13,7 @@ behaves like a server, and `quorumlog serve --data orders.log --node-id n1` can 
 later.
 
     link.py      LocalLink: the client's side of calls and streams
-    front.py     LocalFront: the node's side
+    listener.py  LocalListener: the node's side
     node.py      starts a node on a directory
     log.py       EmbeddedLog and AsyncEmbeddedLog
 

@@ -13,7 +13,7 @@ from quorumlog.client.base.errors import Attempt, ClientClosed, QuorumlogError, 
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Leader, ProduceStream, Response, lost, refusal
 from quorumlog.client.grpc.methods import CALLS, STREAMS
-from quorumlog.embedded.front import Cluster, LocalCall, LocalFront
+from quorumlog.embedded.listener import Cluster, LocalCall, LocalListener
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.refusal_table import refused_for
@@ -22,11 +22,11 @@ from quorumlog.proto.methods import BY_PATH, Method
 
 
 class LocalLink:
-    """A Link to an in-process node. `front` is set while the log is open."""
+    """A Link to an in-process node. `listener` is set while the log is open."""
 
     def __init__(self, log: object = None) -> None:
         """The link keeps `log` open for as long as a producer or consumer holds it."""
-        self.front: LocalFront | None = None
+        self.listener: LocalListener | None = None
         self._log = log
         self._cluster: Cluster = (None, None)
         self._closed = False
@@ -35,10 +35,10 @@ class LocalLink:
         self._cluster = (name, cluster_id or None)
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
-        front = self._open_front()
+        listener = self._open_listener()
         method, decode = CALLS[request.DESCRIPTOR.full_name]
         try:
-            raw = await front.call(method, request.SerializeToString(), timeout_s, self._cluster)
+            raw = await listener.call(method, request.SerializeToString(), timeout_s, self._cluster)
         except TimeoutError:
             if self._closed:
                 raise ClientClosed("the client was closed") from None
@@ -46,13 +46,13 @@ class LocalLink:
             raise Timeout(cause, attempts=[Attempt(target.address, cause)]) from None
         except Exception as error:
             raise refusal_for(error, target.address) from error
-        leader = front.leader()
+        leader = listener.leader()
         return Response(decode(raw), Leader._make(leader) if leader is not None else None)
 
     def open_consume(self, target: Target, request: Message) -> LocalStream:
         method, decode = STREAMS[request.DESCRIPTOR.full_name]
         raw = request.SerializeToString()
-        return LocalStream(self._open_front(), self._cluster, target.address, BY_PATH[method], raw, decode)
+        return LocalStream(self._open_listener(), self._cluster, target.address, BY_PATH[method], raw, decode)
 
     def open_produce(self, target: Target) -> LocalStream:
         return self._open_both_ways(target, Method.PRODUCE_STREAM, service_pb2.ProduceResponse.FromString)
@@ -61,17 +61,17 @@ class LocalLink:
         return self._open_both_ways(target, Method.JOIN_GROUP, service_pb2.GroupMessage.FromString)
 
     def _open_both_ways(self, target: Target, method: Method, decode: Callable[[bytes], Any]) -> LocalStream:
-        return LocalStream(self._open_front(), self._cluster, target.address, method, b"", decode)
+        return LocalStream(self._open_listener(), self._cluster, target.address, method, b"", decode)
 
     async def close(self) -> None:
         self._closed = True
-        if self.front is not None:
-            self.front.end_calls()
+        if self.listener is not None:
+            self.listener.end_calls()
 
-    def _open_front(self) -> LocalFront:
-        if self.front is None:
+    def _open_listener(self) -> LocalListener:
+        if self.listener is None:
             raise ClientClosed("the log is not open: use it with `async with`, or await connect()")
-        return self.front
+        return self.listener
 
 
 class Pipe:
@@ -136,7 +136,7 @@ class LocalStream(ProduceStream):
 
     def __init__(
         self,
-        front: LocalFront,
+        listener: LocalListener,
         cluster: Cluster,
         address: str,
         method: Method,
@@ -144,10 +144,10 @@ class LocalStream(ProduceStream):
         decode: Callable[[bytes], Any],
     ) -> None:
         """Start the call in a task of its own."""
-        self._front = front
+        self._listener = listener
         self._address = address
         self._decode = decode
-        self._call = _StreamCall(front, cluster)
+        self._call = _StreamCall(listener, cluster)
         self._is_over = False
         self._error: QuorumlogError | None = None  # why it is over
         self._task = asyncio.create_task(self._serve(method, request))
@@ -181,19 +181,19 @@ class LocalStream(ProduceStream):
         self._task.cancel()
 
     async def _serve(self, method: Method, request: bytes) -> None:
-        self._front.enter(self._end)
+        self._listener.enter(self._end)
         try:
-            await self._front.runner().run(method, request, self._call)
+            await self._listener.runner().run(method, request, self._call)
         except Refusal as error:
             self._over(refusal_for(error, self._address))
         else:
             self._over(None)
         finally:
-            self._front.leave(self._end)
+            self._listener.leave(self._end)
 
     def _end(self) -> None:
         """End the stream because the log has failed or is closing."""
-        self._over(refusal_for(self._front.why_ended(), self._address))
+        self._over(refusal_for(self._listener.why_ended(), self._address))
         self._task.cancel()
 
     def _over(self, error: QuorumlogError | None) -> None:
@@ -206,8 +206,8 @@ class LocalStream(ProduceStream):
 class _StreamCall(LocalCall):
     """The service's end of a stream; see StreamCall."""
 
-    def __init__(self, front: LocalFront, cluster: Cluster) -> None:
-        super().__init__(front, cluster)
+    def __init__(self, listener: LocalListener, cluster: Cluster) -> None:
+        super().__init__(listener, cluster)
         self.requests = Pipe()
         self.responses = Pipe()
         self.decided = asyncio.Event()

@@ -77,8 +77,8 @@ class AsyncEmbeddedLog(AsyncClient):
                 return
             if self._backup:
                 await self._restore()
-            self._node, self._link.front = await node.start(self.path, *self._identity, self._settings)
-            self._link.front.is_read_only = bool(self._backup)
+            self._node, self._link.listener = await node.start(self.path, *self._identity, self._settings)
+            self._link.listener.is_read_only = bool(self._backup)
             self._abandoned = weakref.finalize(self, _stop_abandoned, self._node, asyncio.get_running_loop())
             self._abandoned.atexit = False
             try:
@@ -113,14 +113,14 @@ class AsyncEmbeddedLog(AsyncClient):
         await asyncio.shield(self._stopping)
 
     async def _stop_node(self, running: Node) -> None:
-        assert self._link.front is not None, "it was started"
+        assert self._link.listener is not None, "it was started"
         self._abandoned.detach()
-        failure = self._link.front.failure
+        failure = self._link.listener.failure
         was_told = failure.done()
         try:
             await running.stop()
         finally:
-            self._node = self._stopping = self._link.front = None  # this closes the node's files
+            self._node = self._stopping = self._link.listener = None  # this closes the node's files
             if self._fork is not None:
                 self._fork.cleanup()
         if failure.done() and not was_told:

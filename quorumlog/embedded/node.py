@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from quorumlog.client.base import errors
-from quorumlog.embedded.front import LocalFront
+from quorumlog.embedded.listener import LocalListener
 from quorumlog.node.assembly import assemble, make_consensus
 from quorumlog.node.config import node_config
 from quorumlog.node.config.data_directory import DirectoryRefused, NodeDirectory, identity_of
@@ -66,13 +66,13 @@ _BY_ERRNO: Final[Mapping[int, type[errors.QuorumlogError]]] = {
 
 async def start(
     path: Path, node_id: str | None, cluster: str | None, settings: Mapping[str, object]
-) -> tuple[Node, LocalFront]:
+) -> tuple[Node, LocalListener]:
     """Open or create the directory and start a node on it. The node is the leader when this returns.
 
     `node_id`, `cluster`: None selects the directory's values, or n1 and quorumlog for a new directory.
     Raises DirectoryLocked, DirectoryRefused, DataDamaged, NoSpace, LogFailed, UnknownOption.
     """
-    front = LocalFront(ADDRESS)
+    listener = LocalListener(ADDRESS)
     with _documented_errors(path):
         config = _config(path, *_identity(path, node_id, cluster), settings)
         opened: list[tuple[NodeDirectory, Log]] = []
@@ -82,10 +82,10 @@ async def start(
         ) -> Consensus:
             opened.append((directory, log))
             return make_consensus(
-                config, machine, log, directory, address, certificates=None, fatal=front.fail
+                config, machine, log, directory, address, certificates=None, fatal=listener.fail
             )
 
-        node = await assemble(config, make, front)
+        node = await assemble(config, make, listener)
         others = node.members - {config.node_id}
         if others:
             await node.stop()
@@ -98,12 +98,12 @@ async def start(
                 if directory.copied:  # a copied directory becomes a separate log
                     directory.adopt(log)
             await node.start()
-            await _until_leading(node, front)
-            await front.dismiss_members()
+            await _until_leading(node, listener)
+            await listener.dismiss_members()
         except BaseException:
             await node.stop()
             raise
-    return node, front
+    return node, listener
 
 
 @contextmanager
@@ -128,12 +128,12 @@ def _documented_errors(path: Path) -> Iterator[None]:
         raise kind(f"{path}: {error.strerror or error}") from error
 
 
-async def _until_leading(node: Node, front: LocalFront) -> None:
+async def _until_leading(node: Node, listener: LocalListener) -> None:
     leading = asyncio.ensure_future(node.until_leading())
     try:
-        await asyncio.wait((leading, front.failure), return_when=asyncio.FIRST_COMPLETED)
-        if front.failure.done():
-            exit_code, why = front.failure.result()
+        await asyncio.wait((leading, listener.failure), return_when=asyncio.FIRST_COMPLETED)
+        if listener.failure.done():
+            exit_code, why = listener.failure.result()
             if exit_code == EXIT_TOO_OLD:
                 raise errors.DirectoryRefused(why)
             raise errors.DataDamaged(why) if exit_code == EXIT_DAMAGED else errors.LogFailed(why)

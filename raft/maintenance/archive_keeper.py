@@ -55,11 +55,11 @@ class ArchiveKeeper:
         self._poll_at = now + POLL_S
         archive = self._archive
         lacking, unlisted, named_index = archive.differences
-        if not (named_index or archive.here or self._offered):
+        if not (named_index or archive.local_files or self._offered):
             return  # most logs
         self._offered = {file: until for file, until in self._offered.items() if until > now}
         if lacking or self._offered or archive.missing:
-            offered = {file for file in self._offered if file not in archive.here}
+            offered = {file for file in self._offered if file not in archive.local_files}
             archive.missing = frozenset(map(archive_file, lacking | offered))
         if not self._is_removing:
             self._remove(self._useless(unlisted))
@@ -73,7 +73,7 @@ class ArchiveKeeper:
         self._offered = dict.fromkeys(message.files, self._clock() + WANTED_S)
         self._poll_at = self._clock()
         self._wake()
-        held = FilesHeld(files=[file for file in message.files if file in self._archive.here])
+        held = FilesHeld(files=[file for file in message.files if file in self._archive.local_files])
         self._network.send(peer_id, PeerMessage(term=self._engine.term, files_held=held))
 
     def on_held(self, message: FilesHeld) -> None:

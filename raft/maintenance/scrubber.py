@@ -108,7 +108,7 @@ class Scrubber:
 
     @property
     def _has_work(self) -> bool:
-        has_files = len(self._log.bases) > 1 or bool(self._log.archive.here)
+        has_files = len(self._log.bases) > 1 or bool(self._log.archive.local_files)
         return not self._is_stopped and (self._walk is not None or has_files)
 
     @property

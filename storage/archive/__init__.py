@@ -4,7 +4,7 @@ All topics share the log, so an obsolete record is retained as long as its segme
 too much space, or when a topic is compacted, the topic's older records are rewritten into
 archive files. Reads then use those files, and the segments can be deleted once no other topic needs them.
 
-    order.py          a rewrite request and its result
+    request.py        a rewrite request and its result
     source.py         reads a topic's older records from archive files and segments
     newest.py         finds the newest record of each key, in bounded memory
     rewrite.py        rewrites the records, in a separate process on any node that holds them

@@ -13,7 +13,7 @@ from pathlib import Path
 from threading import Thread
 from typing import Final
 
-from quorumlog.storage.archive.order import RewriteRequest, outcome_to_json
+from quorumlog.storage.archive.request import RewriteRequest, outcome_to_json
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.archive.writer import mark_of
@@ -28,11 +28,11 @@ def main() -> None:
     """Execute the rewrite requests from stdin."""
     group, bytes_per_s = Path(sys.argv[1]), int(sys.argv[2])
     os.nice(NICE)
-    orders = [RewriteRequest.from_json(line) for line in iter(lambda: sys.stdin.readline().strip(), "")]
+    requests = [RewriteRequest.from_json(line) for line in iter(lambda: sys.stdin.readline().strip(), "")]
     Thread(target=_end_with_input, daemon=True).start()
     opened = OpenFiles(*(SegmentDirectory(OsFiles(), group / name) for name in ("log", "archive")))
     began, done = time.monotonic(), 0
-    for step in rewrite_all(orders, opened, mark_of(os.getpid())):
+    for step in rewrite_all(requests, opened, mark_of(os.getpid())):
         if not isinstance(step, int):
             print(outcome_to_json(step), flush=True)
             continue

@@ -11,12 +11,12 @@ from typing import Final, NamedTuple
 
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.archive.order import Outcome, RewriteRequest, RewriteResult
+from quorumlog.storage.archive.request import Outcome, RewriteRequest, RewriteResult
 from quorumlog.storage.archive.writer import name_files
 from quorumlog.storage.catalogue.archived import ArchiveCatalogue, TopicFiles
 from quorumlog.storage.check import PIECE_BYTES, FileCheck, Source, Steps
 from quorumlog.storage.copy import Copy
-from quorumlog.storage.errors import Corrupt, NoSpace, NotHere, SyncFailed
+from quorumlog.storage.errors import Corrupt, NoSpace, NotReplicated, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, File, OsFiles, opening_to_read
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.storage.loader import Loader
@@ -66,7 +66,7 @@ class Archive:
             lambda file: self._opened(file).offset_index, self._is_usable, self.loader
         )
 
-    def look(self) -> None:
+    def scan(self) -> None:
         """Scan the directory for archive files, and remove unfinished ones. Raises OSError."""
         try:
             listing = self.directory.list()
@@ -92,12 +92,12 @@ class Archive:
         return self.catalogue.topic(topic_id, self.topics[topic_id])
 
     def require_all(self, topic_id: int) -> None:
-        """Raise NotHere or Corrupt if the catalogue lacks one of the topic's files."""
+        """Raise NotReplicated or Corrupt if the catalogue lacks one of the topic's files."""
         for file in self.files_of(topic_id).holes:
             self._require(file)
 
     def end(self, topic_id: int, partition: int) -> int:
-        """Return the offset at which a partition continues in the log. Raises NotHere, Corrupt."""
+        """Return the offset at which a partition continues in the log. Raises NotReplicated, Corrupt."""
         if topic_id not in self.topics:
             return 0
         self.require_all(topic_id)
@@ -105,7 +105,7 @@ class Archive:
         return extents.ends[-1] if extents else 0
 
     def file_at(self, topic_id: int, partition: int, offset: int) -> BatchFile | None:
-        """Return the file that covers an offset. Raises NotHere, Corrupt."""
+        """Return the file that covers an offset. Raises NotReplicated, Corrupt."""
         files = self.files_of(topic_id)
         sum_ = files.partition(partition)[0].file_at(offset)
         if sum_ is None:
@@ -113,8 +113,8 @@ class Archive:
             return None
         file = self.open(sum_)
         if files.holes and (file.offset_index.first_offset(topic_id, partition) or 0) > offset:
-            order = files.archived.files
-            if order.index(files.holes[0]) < order.index(sum_):
+            request = files.archived.files
+            if request.index(files.holes[0]) < request.index(sum_):
                 self.require_all(topic_id)
         return file
 
@@ -124,7 +124,7 @@ class Archive:
         """Return the batches starting with the one that holds `offset`, or else the first after it.
 
         `max_bytes` limits the total body size, but at least one batch is returned if there is any. Raises
-        NotHere, Corrupt.
+        NotReplicated, Corrupt.
         """
         while file := self.file_at(topic_id, partition, offset):
             begins = file.offset_index.first_offset(topic_id, partition) or 0
@@ -134,7 +134,7 @@ class Archive:
         return []
 
     def open(self, sum_: int) -> BatchFile:
-        """Open a file, or return it if it is open. Raises NotHere, Corrupt."""
+        """Open a file, or return it if it is open. Raises NotReplicated, Corrupt."""
         file = self._open.get(sum_)
         if file is not None:
             self._open.move_to_end(sum_)
@@ -152,7 +152,7 @@ class Archive:
 
     def _require(self, sum_: int) -> None:
         if sum_ not in self._here:
-            raise NotHere(f"{archive_file(sum_).name} has not been copied to this node yet")
+            raise NotReplicated(f"{archive_file(sum_).name} has not been copied to this node yet")
         self._quarantine.check(sum_, SUFFIX)
 
     def _opened(self, sum_: int) -> BatchFile:
@@ -175,13 +175,13 @@ class Archive:
     def read_origins(self, sums: Iterable[int]) -> None:
         """Add files to `origins`, and quarantine any that are corrupt. Any thread may call this."""
         for each in sums:
-            with suppress(Corrupt, NotHere):
+            with suppress(Corrupt, NotReplicated):
                 self._opened(each)
 
     # Files
 
     @property
-    def here(self) -> Set[int]:
+    def local_files(self) -> Set[int]:
         """The archive files on this node."""
         return self._here
 
@@ -205,19 +205,19 @@ class Archive:
         """Create the directory if it does not exist. Raises OSError."""
         self.directory.files.make_directory(self.directory.path)
 
-    def take_in(self, rewritten: RewriteResult) -> None:
+    def adopt(self, rewritten: RewriteResult) -> None:
         """Rename new files to their final names. The caller must sync the directory. Raises OSError."""
         name_files(self.directory, rewritten.names, rewritten.files)
         for file in rewritten.files:
             self.found(file)
 
-    def take_in_all(self, orders: Sequence[RewriteRequest], outcomes: Sequence[Outcome]) -> None:
+    def adopt_all(self, requests: Sequence[RewriteRequest], outcomes: Sequence[Outcome]) -> None:
         """Adopt the new files of each topic whose requests all succeeded. Raises OSError."""
-        pairs = list(zip(orders, outcomes, strict=True))
-        failed = {order.topic_id for order, outcome in pairs if not isinstance(outcome, RewriteResult)}
-        for order, outcome in pairs:
-            if isinstance(outcome, RewriteResult) and order.topic_id not in failed:
-                self.take_in(outcome)
+        pairs = list(zip(requests, outcomes, strict=True))
+        failed = {request.topic_id for request, outcome in pairs if not isinstance(outcome, RewriteResult)}
+        for request, outcome in pairs:
+            if isinstance(outcome, RewriteResult) and request.topic_id not in failed:
+                self.adopt(outcome)
 
     def found(self, sum_: int) -> None:
         """Register a file that now has its final name."""
@@ -284,7 +284,7 @@ class Archive:
         """Release a file that has passed a full check. The next reader reopens it."""
         self._open.pop(file.base, None)
         self._repairs += file in self._quarantine.quarantined
-        self._quarantine.lift(file)
+        self._quarantine.release(file)
         self.catalogue.found(file.base)
 
 

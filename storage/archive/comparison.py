@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from quorumlog.proto.batch import ENCODING_MERGED, BatchColumns, decode_checked_batch
 from quorumlog.storage.archive.filtering import within
 from quorumlog.storage.archive.merging import must_split, split
-from quorumlog.storage.archive.order import RewriteRequest, RewriteResult
+from quorumlog.storage.archive.request import RewriteRequest, RewriteResult
 from quorumlog.storage.archive.source import Batch, TopicSource
 from quorumlog.storage.errors import StorageError
 from quorumlog.storage.offset_index import BatchRow
@@ -30,7 +30,7 @@ _extent: Final = attrgetter("base_offset", "span", "encoding")
 _content: Final = attrgetter("count", "body_crc", "first_timestamp_ms")
 
 
-class Differs(StorageError):
+class RewriteMismatch(StorageError):
     """The rewritten files lack a record, or contain one that they should not."""
 
 
@@ -58,7 +58,7 @@ class _Products:
         return row is not None and _extent(row) == _extent(source)
 
     def take(self, source: BatchRow) -> Batch | None:
-        """Return the output batch for a source batch, or None if it was dropped. Raises Differs."""
+        """Return the output batch for a source batch, or None if it was dropped. Raises RewriteMismatch."""
         row = self.peek()
         if row is None or row.base_offset >= source.next_offset:
             return None
@@ -68,7 +68,9 @@ class _Products:
             return None
         row, body = self._ready.popleft()
         if (row.append_time_ms, row.raft_index) != (source.append_time_ms, source.raft_index):
-            raise Differs(f"the batch at offset {row.base_offset} has a different append time or Raft index")
+            raise RewriteMismatch(
+                f"the batch at offset {row.base_offset} has a different append time or Raft index"
+            )
         return row, body
 
 
@@ -76,55 +78,55 @@ class Comparison:
     """Compares rewritten files with their sources. Iterate over `steps` to run it."""
 
     def __init__(
-        self, order: RewriteRequest, source: TopicSource, rewritten: RewriteResult, product: TopicSource
+        self, request: RewriteRequest, source: TopicSource, rewritten: RewriteResult, product: TopicSource
     ) -> None:
-        self._order = order
+        self._request = request
         self._source = source
         self._product = product
         self._share = 1 + rewritten.records // KEYS  # one in this many keys is sampled
         self._dice = rewritten.files[0]  # seeds the sample
         self._newest: dict[bytes, _Newest] = {}  # of the sampled keys
-        self._redacted = order.redacted_offsets()
+        self._redacted = request.redacted_offsets()
 
     def steps(self) -> Iterator[int]:
-        """Compare, and yield how many bytes were read. Raises Differs, Corrupt."""
-        for partition, first in self._order.starts():
+        """Compare, and yield how many bytes were read. Raises RewriteMismatch, Corrupt."""
+        for partition, first in self._request.starts():
             self._newest.clear()
             yield from self._compare(partition, first)
             for newest in self._newest.values():
                 if not newest.is_there and not newest.may_go:
-                    raise Differs(
+                    raise RewriteMismatch(
                         f"partition {partition}: the newest record of a key, at offset {newest.offset}, is "
                         "missing"
                     )
 
     def _compare(self, partition: int, first: int) -> Iterator[int]:
-        topic_id = self._order.topic_id
+        topic_id = self._request.topic_id
         products = _Products(self._product.batches(topic_id, partition, first), first)
         redacted = self._redacted.get(partition, ())
         for stored, data in self._source.batches(topic_id, partition, first):
-            whole = rewound(self._order.rewinds, stored)
+            whole = rewound(self._request.rewinds, stored)
             is_split = whole.encoding == ENCODING_MERGED and (
-                not products.is_next(whole) or must_split(self._order, whole, data, first)
+                not products.is_next(whole) or must_split(self._request, whole, data, first)
             )
             for row, body in split(whole, data, first) if is_split else [(whole, data)]:
                 self._check(row, body, products.take(row), set(within(row, redacted)), first)
             yield len(data)
         if (left := products.peek()) is not None:
-            raise Differs(
+            raise RewriteMismatch(
                 f"partition {partition}: the batch at offset {left.base_offset} is not in the source"
             )
 
     def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int], first: int) -> None:
         """Compare one source batch with its output. The records before offset `first` were trimmed."""
         is_same = found is not None and _content(found[0]) == _content(row)
-        is_compacted = self._order.compacts(row)
+        is_compacted = self._request.compacts(row)
         if not is_compacted and ((is_same and not redacted) or (found is None and len(redacted) == row.span)):
             return
         columns = decode_checked_batch(row.header(), body)
         there = range(row.count) if is_same else _positions(row, columns, found)
         if any(row.base_offset + columns.offset_deltas[position] in redacted for position in there):
-            raise Differs(f"the batch at offset {row.base_offset} still contains a redacted record")
+            raise RewriteMismatch(f"the batch at offset {row.base_offset} still contains a redacted record")
         unwanted = {*redacted, *range(row.base_offset, first)}
         if is_compacted:
             self._follow(row, columns, there, unwanted)
@@ -134,13 +136,13 @@ class Comparison:
             position not in there and row.base_offset + delta not in unwanted
             for position, delta in enumerate(columns.offset_deltas)
         ):
-            raise Differs(f"records of the batch at offset {row.base_offset} are missing")
+            raise RewriteMismatch(f"records of the batch at offset {row.base_offset} are missing")
 
     def _follow(
         self, row: BatchRow, columns: BatchColumns, there: Collection[int], unwanted: Set[int]
     ) -> None:
         """Track the newest record of each sampled key. No older record of that key may remain."""
-        tombstones_go = row.raft_index < self._order.tombstones_before
+        tombstones_go = row.raft_index < self._request.tombstones_before
         keys = columns.keys if columns.keys is not None else [None] * len(columns)
         chosen, share = self._dice % self._share, self._share
         for position, whole in enumerate(keys):
@@ -151,11 +153,11 @@ class Comparison:
             offset = row.base_offset + columns.offset_deltas[position]
             if key is None:
                 if not is_there and offset not in unwanted:
-                    raise Differs(f"the keyless record at offset {offset} is missing")
+                    raise RewriteMismatch(f"the keyless record at offset {offset} is missing")
                 continue
             before = self._newest.get(key)
             if before is not None and before.is_there:
-                raise Differs(
+                raise RewriteMismatch(
                     f"the record at offset {before.offset} was retained, although offset {offset} has a "
                     "newer record with its key"
                 )
@@ -172,7 +174,7 @@ class Comparison:
 def _positions(row: BatchRow, columns: BatchColumns, found: Batch | None) -> Collection[int]:
     """Return the positions of the source records that are in the output.
 
-    Raises Differs if one was altered.
+    Raises RewriteMismatch if one was altered.
     """
     if found is None:
         return ()
@@ -181,11 +183,11 @@ def _positions(row: BatchRow, columns: BatchColumns, found: Batch | None) -> Col
     try:
         positions = [position_of[delta] for delta in kept.offset_deltas]
     except KeyError as error:
-        raise Differs(
+        raise RewriteMismatch(
             f"the batch at offset {row.base_offset} has an extra record at offset delta {error}"
         ) from error
     if _columns(kept, range(len(kept))) != _columns(columns, positions):
-        raise Differs(f"the batch at offset {row.base_offset} has different records")
+        raise RewriteMismatch(f"the batch at offset {row.base_offset} has different records")
     return set(positions)
 
 

@@ -26,7 +26,7 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.storage.archive.order import RewriteRequest
+from quorumlog.storage.archive.request import RewriteRequest
 from quorumlog.storage.archive.source import Batch
 from quorumlog.storage.format import ROW_WITH_OFFSETS
 from quorumlog.storage.offset_index import BatchRow
@@ -87,15 +87,15 @@ def oldest(row: BatchRow, body: bytes) -> BatchRow:
     return row._replace(raft_index=min(raft_indexes), append_time_ms=times_ms[0])
 
 
-def must_split(order: RewriteRequest, row: BatchRow, body: bytes, start: int) -> bool:
+def must_split(request: RewriteRequest, row: BatchRow, body: bytes, start: int) -> bool:
     """Return whether a compaction's lag, tombstone limit or start offset falls inside a merged batch."""
-    if row.encoding != ENCODING_MERGED or not order.newest_only:
+    if row.encoding != ENCODING_MERGED or not request.newest_only:
         return False
     first = oldest(row, body)
     return (
         row.base_offset < start
-        or order.compacts(first) != order.compacts(row)
-        or first.raft_index < order.tombstones_before <= row.raft_index
+        or request.compacts(first) != request.compacts(row)
+        or first.raft_index < request.tombstones_before <= row.raft_index
     )
 
 

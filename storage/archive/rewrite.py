@@ -18,7 +18,7 @@ from quorumlog.storage.archive.comparison import Comparison
 from quorumlog.storage.archive.filtering import filter_batch, without
 from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
 from quorumlog.storage.archive.newest import NewestRecords
-from quorumlog.storage.archive.order import Outcome, RewriteFailed, RewriteRequest, RewriteResult
+from quorumlog.storage.archive.request import Outcome, RewriteFailed, RewriteRequest, RewriteResult
 from quorumlog.storage.archive.source import Batch, OpenFiles, TopicSource
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
 from quorumlog.storage.errors import Corrupt, NoSpace, StorageError
@@ -30,19 +30,19 @@ _LOOK_BYTES = 1 << 20  # between two checks of the free space
 
 
 def rewrite_all(
-    orders: Sequence[RewriteRequest], opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
+    requests: Sequence[RewriteRequest], opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
 ) -> Iterator[int | Outcome]:
     """Execute requests in order. Yield the bytes read at each step, and each request's outcome at its end."""
     archive = opened.archive
-    for number, order in enumerate(orders):
+    for number, request in enumerate(requests):
         try:
-            rewriter = TopicRewriter(order, opened, f"{number}-{mark}", file_bytes)
+            rewriter = TopicRewriter(request, opened, f"{number}-{mark}", file_bytes)
             done = looked = 0
             for size in rewriter.steps():
                 if done >= looked:
                     looked = done + _LOOK_BYTES
-                    if archive.files.free_bytes(archive.path) < order.keep_free_bytes:
-                        raise NoSpace(f"less than {order.keep_free_bytes >> 20} MiB of disk space is free")
+                    if archive.files.free_bytes(archive.path) < request.keep_free_bytes:
+                        raise NoSpace(f"less than {request.keep_free_bytes >> 20} MiB of disk space is free")
                 done += size
                 yield size
         except Corrupt as corruption:
@@ -60,28 +60,28 @@ class TopicRewriter:
     """Executes one rewrite request. Iterate over `steps`, then read the result from `rewritten`."""
 
     def __init__(
-        self, order: RewriteRequest, opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
+        self, request: RewriteRequest, opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
     ) -> None:
         """`mark` makes temporary file names unique; see ArchiveWriter."""
         self.rewritten: RewriteResult | None = None
-        self._order = order
+        self._request = request
         self._opened = opened
-        self._redacted = order.redacted_offsets()
-        self._keyring = Keyring.from_text(order.keys)
-        self._source = TopicSource(opened, order.files, order.segments, self._keyring)
-        self._writer = ArchiveWriter(opened.archive, order, mark, file_bytes)
+        self._redacted = request.redacted_offsets()
+        self._keyring = Keyring.from_text(request.keys)
+        self._source = TopicSource(opened, request.files, request.segments, self._keyring)
+        self._writer = ArchiveWriter(opened.archive, request, mark, file_bytes)
         self._newest = NewestRecords(opened.archive.path)
-        self._records = [0] * len(order.extents)
-        self._deletes_gone = [0] * len(order.extents)
+        self._records = [0] * len(request.extents)
+        self._deletes_gone = [0] * len(request.extents)
         self._young_bytes = 0
         self._first_young: BatchRow | None = None
 
     def steps(self) -> Iterator[int]:
         """Rewrite the records, yielding the number of bytes read at each step.
 
-        Raises Corrupt, Differs, BatchError, KeyMissing, NotAuthentic, OSError, SyncFailed.
+        Raises Corrupt, RewriteMismatch, BatchError, KeyMissing, NotAuthentic, OSError, SyncFailed.
         """
-        if self._order.newest_only:
+        if self._request.newest_only:
             yield from self._find_newest()
         yield from self._write()
         writer, young = self._writer, self._first_young
@@ -96,7 +96,7 @@ class TopicRewriter:
             young_bytes=self._young_bytes,
             young_since_ms=young.append_time_ms if young else 0,
             young_from=young.raft_index if young else 0,
-            ends=tuple(end for _, end in self._order.extents),
+            ends=tuple(end for _, end in self._request.extents),
             partition_records=tuple(self._records),
             partition_tombstones=tuple(
                 self._newest.tombstones_in[each] for each in range(len(self._records))
@@ -104,25 +104,25 @@ class TopicRewriter:
         )
         self._opened.names.update(zip(rewritten.files, rewritten.names, strict=True))
         product = TopicSource(self._opened, rewritten.files, (), self._keyring)
-        yield from Comparison(self._order, self._source, rewritten, product).steps()
+        yield from Comparison(self._request, self._source, rewritten, product).steps()
         self.rewritten = rewritten
 
     def _batches(self) -> Iterator[tuple[int, BatchRow, bytes]]:
-        for partition, first in self._order.starts():
-            for row, body in self._source.batches(self._order.topic_id, partition, first):
-                row = rewound(self._order.rewinds, row)
-                is_split = must_split(self._order, row, body, first)
+        for partition, first in self._request.starts():
+            for row, body in self._source.batches(self._request.topic_id, partition, first):
+                row = rewound(self._request.rewinds, row)
+                is_split = must_split(self._request, row, body, first)
                 for batch in split(row, body, first) if is_split else [(row, body)]:
                     yield partition, *batch
 
     def _find_newest(self) -> Iterator[int]:
         newest = self._newest
         for partition, row, body in self._batches():
-            if self._order.compacts(row):
+            if self._request.compacts(row):
                 columns = decode_checked_batch(row.header(), body)
-                tombstones_go = row.raft_index < self._order.tombstones_before
+                tombstones_go = row.raft_index < self._request.tombstones_before
                 # Kafka readers such as schema registries wait for the record at end - 1.
-                _, end = self._order.extents[partition]
+                _, end = self._request.extents[partition]
                 keeps_last = row.encoding == ENCODING_KAFKA and row.next_offset == end
                 newest.add(partition, columns, tombstones_go=tombstones_go, keeps_last=keeps_last)
             yield len(body)
@@ -137,31 +137,31 @@ class TopicRewriter:
                 self._store(current, merger.flush())
                 current = partition
             size, kept = len(body), list(range(row.count))
-            if self._order.compacts(row):
+            if self._request.compacts(row):
                 kept = self._newest.kept(number, row.count)
                 if number <= last_gone.get(partition, -1) < number + row.count:
                     self._note_gone(partition, row, body, last_gone[partition] - number)
                 number += row.count
-            elif self._order.newest_only:
+            elif self._request.newest_only:
                 self._young_bytes += size
                 young = oldest(row, body)
                 self._first_young = min(self._first_young or young, young)  # rows compare by their raft index
             if partition in self._redacted:
                 kept = without(row, body, self._redacted[partition], kept)
-            first = self._order.extents[partition][0]
+            first = self._request.extents[partition][0]
             if kept and row.base_offset < first:
                 with suppress(BatchError, MissingExtra):  # trimmed records must not block a move
                     kept = without(row, body, range(row.base_offset, first), kept)
             row, body = filter_batch(row, body, kept)
             if row.count:
                 self._records[partition] += row.count
-                self._store(partition, merger.add(row, body) if self._order.merges else [(row, body)])
+                self._store(partition, merger.add(row, body) if self._request.merges else [(row, body)])
             yield size
         self._store(current, merger.flush())
 
     def _store(self, partition: int, batches: Sequence[Batch]) -> None:
         for row, body in batches:
-            self._writer.add(partition, *self._keyring.encrypt(self._order.key_id, row, body))
+            self._writer.add(partition, *self._keyring.encrypt(self._request.key_id, row, body))
 
     def _note_gone(self, partition: int, row: BatchRow, body: bytes, position: int) -> None:
         deltas = decode_checked_batch(row.header(), body).offset_deltas

@@ -7,7 +7,7 @@ from typing import Final
 
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.archive.merging import first_append_time_ms
-from quorumlog.storage.archive.order import RewriteRequest
+from quorumlog.storage.archive.request import RewriteRequest
 from quorumlog.storage.errors import SyncFailed
 from quorumlog.storage.files import SYNC_BYTES, write_all
 from quorumlog.storage.format import (
@@ -51,7 +51,7 @@ class ArchiveWriter:
     def __init__(
         self,
         directory: SegmentDirectory,
-        order: RewriteRequest,
+        request: RewriteRequest,
         mark: str,
         file_bytes: int,
     ) -> None:
@@ -61,12 +61,14 @@ class ArchiveWriter:
         self.sizes: list[int] = []
         self.begins: list[tuple[int, ...]] = []  # of each file: where each partition begins in it
         self._directory = directory
-        self._topic_id = order.topic_id
-        self._replaces = order.replaces
-        self._ends = [end for _, end in order.extents]
-        self._reached = [first for first, _ in order.extents]
-        self._bases = min(order.segments, default=order.next_base), order.next_base
-        self._flags = OFFSET_INDEX_WITH_HOLES | (OFFSET_INDEX_WITH_TIMESTAMPS if order.with_timestamps else 0)
+        self._topic_id = request.topic_id
+        self._replaces = request.replaces
+        self._ends = [end for _, end in request.extents]
+        self._reached = [first for first, _ in request.extents]
+        self._bases = min(request.segments, default=request.next_base), request.next_base
+        self._flags = OFFSET_INDEX_WITH_HOLES | (
+            OFFSET_INDEX_WITH_TIMESTAMPS if request.with_timestamps else 0
+        )
         self._mark = mark
         self._file_bytes = file_bytes
         self._partition = 0  # of the previous batch

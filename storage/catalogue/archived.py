@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extents
-from quorumlog.storage.errors import Corrupt, NotHere, Unreadable
+from quorumlog.storage.errors import Corrupt, NotReplicated, Unreadable
 from quorumlog.storage.loader import Loader
 from quorumlog.storage.offset_index import NO_TIMESTAMP
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
@@ -42,7 +42,7 @@ class TopicFiles:
         self._partitions: dict[int, tuple[Extents, int]] = {}
 
     def partition(self, number: int) -> tuple[Extents, int]:
-        """Return a partition's extents, and its bytes in all files, including the undo. Raises Cold."""
+        """Return a partition's extents, and its bytes in all files, including the undo. Raises CacheMiss."""
         if number not in self._partitions:
             build = partial(self._build, number)
             is_small = len(self.summaries) <= STEP_FILES
@@ -81,7 +81,7 @@ class ArchiveCatalogue:
         self._failures = 0  # part of a step's key: a file that was repaired since is read again
 
     def topic(self, topic_id: int, archived: ArchivedTopic) -> TopicFiles:
-        """Return a topic's files. Raises Cold, Unreadable."""
+        """Return a topic's files. Raises CacheMiss, Unreadable."""
         known = self._topics.get(topic_id)
         if known is None or known.archived is not archived:
             files = archived.all_files
@@ -119,7 +119,7 @@ class ArchiveCatalogue:
                 summaries[file] = summary = _summary_of(self._open_offset_index(file))
             except Unreadable:
                 raise
-            except (Corrupt, NotHere):
+            except (Corrupt, NotReplicated):
                 continue
             if (count := count + len(summary.ends)) >= STEP_EXTENTS:
                 break

@@ -47,7 +47,10 @@ class SegmentCatalogue:
         return self._extents.get(key) or _NONE
 
     def load(self, bases: tuple[int, ...], sealed: int, is_enough: Callable[[], bool]) -> None:
-        """Load the first `sealed` segments: all new ones, then older ones as needed. Raises Cold, Corrupt."""
+        """Load the first `sealed` segments: all new ones, then older ones as needed.
+
+        Raises CacheMiss, Corrupt.
+        """
         while self._newest and (first := bisect_right(bases, self._newest)) < sealed:
             self._step(bases[first : min(sealed, first + STEP_FILES)], Extents.append)
         while (end := bisect_left(bases, self._oldest) if self._oldest else sealed) and not is_enough():

@@ -39,7 +39,7 @@ async def test_a_slow_consumer_of_many_partitions_holds_one_buffer(cluster, is_b
         for partition in range(40):
             await producer.send_many("many", values, partition=partition)
         async with consumer:
-            await eventually_async(lambda: not consumer._core.has_room and streams() <= 8)
+            await eventually_async(lambda: not consumer._core.has_capacity and streams() <= 8)
             read = {}
             for _ in range(120):
                 assert consumer._core.buffered_bytes < 60_000

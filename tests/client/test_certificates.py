@@ -94,7 +94,7 @@ async def test_the_first_call_after_the_old_certificate_has_expired(
         async with asyncio.timeout(30 * UNIT_S), AsyncClient(node.address, tls=shown) as client:
             async with client.producer() as producer:
                 await producer.send("t", b"before")
-            monkeypatch.setattr("quorumlog.client.grpc.channels._LOOK_AGAIN_S", 3600.0)
+            monkeypatch.setattr("quorumlog.client.grpc.channels._RECHECK_S", 3600.0)
             show(new, shown)
             later_s = expires_s(old) + 1
             monkeypatch.setattr("quorumlog.node.security.access.time.time", lambda: later_s)

@@ -136,7 +136,7 @@ def new_core(**options: object) -> ProducerCore:
     return ProducerCore(ProducerOptions(**settings), random.Random(1).random)
 
 
-def test_a_record_is_sent_at_once_when_nothing_is_under_way() -> None:
+def test_a_record_is_sent_at_once_when_nothing_is_in_flight() -> None:
     world = World()
     world.add(b"1")
     assert world.send() == 1
@@ -157,7 +157,7 @@ def test_what_gathers_while_a_request_is_in_flight_goes_together() -> None:
     assert world.stored() == [b"1", b"2", b"3"]
 
 
-def test_full_batches_do_not_wait_but_at_most_a_window_is_under_way() -> None:
+def test_full_batches_do_not_wait_but_at_most_a_window_is_in_flight() -> None:
     world = World()
     for number in range(100):
         world.add(b"%d" % number)

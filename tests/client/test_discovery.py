@@ -22,13 +22,13 @@ async def discovered(bootstrap, network):
     """`network` maps each reachable address to the number of the node there."""
     endpoints = Endpoints([bootstrap], lambda: 0.5)
 
-    async def look_at(address, timeout_s):
+    async def fetch_status(address, timeout_s):
         if address not in network:
             raise ConnectionFailed("refused")
         discovery.learn(status := status_of(network[address]), address)
         return status
 
-    discovery = Discovery(endpoints, look_at)
+    discovery = Discovery(endpoints, fetch_status)
     await discovery.find_current(1)
     await discovery.try_external(1)
     return discovery, endpoints
@@ -37,7 +37,7 @@ async def discovered(bootstrap, network):
 async def test_a_client_outside_uses_external_addresses_also_of_a_node_that_starts_later():
     network = {"localhost:1": 1, "localhost:2": 2}
     discovery, endpoints = await discovered("localhost:1", network)
-    endpoints.leads("n2:9650", "n2")
+    endpoints.set_leader("n2:9650", "n2")
     assert endpoints.for_write(0, "leader").address == "localhost:2"
     network["localhost:3"] = 3
     await discovery.try_external(1)

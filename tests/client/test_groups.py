@@ -82,7 +82,7 @@ async def test_a_group_goes_on_where_its_last_consumer_was(log: AsyncEmbeddedLog
         assert await take(consumer, 1) == numbers(1)
 
 
-async def test_a_record_that_was_in_hand_at_an_error_is_not_done(log: AsyncEmbeddedLog) -> None:
+async def test_a_record_that_was_in_flight_at_an_error_is_not_done(log: AsyncEmbeddedLog) -> None:
     with pytest.raises(ZeroDivisionError):
         async with log.consumer("one", group="billing") as consumer:
             async for record in consumer:
@@ -203,7 +203,7 @@ async def test_a_commit_waits_for_the_next_stream(log: AsyncEmbeddedLog) -> None
         await take(consumer, 4)
         membership = consumer._membership
         assert membership is not None
-        membership._stream.break_off()
+        membership._stream.abort()
         await until(lambda: not membership._stream.is_open, "the stream has ended")
         await consumer.commit()
         assert (await log.describe_group("billing")).offsets == {ONE: 4}
@@ -242,7 +242,7 @@ async def test_who_leaves_while_the_leader_changes_gives_back(log: AsyncEmbedded
     await take(consumer, 4)
     membership = consumer._membership
     assert membership is not None
-    membership._stream.break_off()
+    membership._stream.abort()
     await until(lambda: not membership._stream.is_open, "the stream has ended")
     await consumer.__aexit__(None, None, None)
     described = await log.describe_group("billing")

@@ -197,9 +197,9 @@ async def test_the_same_with_asyncpg(postgres: str) -> None:
         await new.save(database, record(1), record(2))
         assert await new.claim("billing", {PLACE: claim(6)}) == {PLACE: 3}
         await new.save(database, record(5))
-        sought = DetailedClaim(8, 1, "log/1")
-        sought.sought_at = 7
-        assert await new.claim("billing", {PLACE: sought}) == {PLACE: 1}
+        on_seek = DetailedClaim(8, 1, "log/1")
+        on_seek.sought_at = 7
+        assert await new.claim("billing", {PLACE: on_seek}) == {PLACE: 1}
         await new.save(database, record(9))
         restored = DetailedClaim(20, 1, "log/1")
         restored.restored_ends = ((10, 4),)

@@ -154,10 +154,10 @@ async def test_only_the_job_that_kills_its_workers_becomes_a_dead_letter(
     monkeypatch.setattr(coordinator, "GONE_S", 0.05)
     monkeypatch.setattr(membership.Membership, "_leave", lambda self: asyncio.sleep(0))  # as if it had died
     if not announces:
-        say_held = QueueJobs.say_held
+        fill_join = QueueJobs.fill_join
         monkeypatch.setattr(QueueJobs, "announce", lambda self, job: asyncio.sleep(0))
         monkeypatch.setattr(
-            QueueJobs, "say_held", lambda self, join: (say_held(self, join), join.ClearField("announces"))
+            QueueJobs, "fill_join", lambda self, join: (fill_join(self, join), join.ClearField("announces"))
         )
     attempts, deaths = {}, 0
     async with asyncio.timeout(30 * UNIT_S):
@@ -195,7 +195,7 @@ async def test_each_job_has_its_results_once(log: AsyncEmbeddedLog) -> None:
     assert (await log.describe_group("mail")).lag == 37
 
 
-async def test_a_seek_ends_what_is_in_hand(log: AsyncEmbeddedLog) -> None:
+async def test_a_seek_ends_what_is_in_flight(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", concurrency=2, **IDLE) as queue:
         job = await anext(queue)
         await log.seek_group("mail", "earliest")
@@ -391,7 +391,7 @@ async def test_a_worker_rejoins_after_its_dead_letter_topic_was_deleted(log: Asy
     async with log.queue("jobs", dead_letters="dead", **IDLE) as queue:
         await log.delete_topic("dead")
         assert queue._membership is not None
-        queue._membership._stream.break_off()  # as in a leader change
+        queue._membership._stream.abort()  # as in a leader change
         await log.resume_group("mail")
         done = 0
         async for job in queue:

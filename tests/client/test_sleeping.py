@@ -85,7 +85,7 @@ async def test_a_read_that_no_node_answers_ends_as_a_timeout(cluster: FakeCluste
 
 
 @pytest.mark.integration
-async def test_a_write_is_under_way_at_one_node_only_and_ends_as_unknown(cluster: FakeCluster) -> None:
+async def test_a_write_is_in_flight_at_one_node_only_and_ends_as_unknown(cluster: FakeCluster) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=1000, attempt_timeout_ms=HOUR_MS)
     async with asyncio.timeout(20 * UNIT_S), client:
         await client.status()

@@ -373,7 +373,7 @@ async def test_after_a_failover_the_partitions_of_a_dead_member_are_waited_for(l
     async with log.consumer("in", instance_id="dead", commit="manual", **IMPATIENT) as dead:
         await dead.getone()
     async with log.processor("in", idle_ms=20, **IMPATIENT) as processor:
-        processor._consumer._membership._stream.break_off()
+        processor._consumer._membership._stream.abort()
         batch = await soon(processor.next_batch())
         assert [record.offset for record in batch] == ALL
 

@@ -26,7 +26,7 @@ from quorumlog.client import (
     WrongType,
 )
 from quorumlog.client.base import errors
-from quorumlog.client.base.kafka_names import INSTEAD, Elsewhere
+from quorumlog.client.base.kafka_names import INSTEAD, MissingMethod
 from quorumlog.client.connection.topics import most_similar
 from quorumlog.embedded import AsyncEmbeddedLog, EmbeddedLog
 from tests.client.conftest import addresses
@@ -127,7 +127,7 @@ def test_nothing_stands_in_the_table_that_is_there() -> None:
         kind, _, method = entry.rpartition(".")
         if kind:
             for flavour in (kinds[kind], kinds[f"Async{kind}"]):
-                assert isinstance(vars(flavour)[method], Elsewhere), entry
+                assert isinstance(vars(flavour)[method], MissingMethod), entry
         else:
             assert entry not in arguments, entry
 

@@ -13,7 +13,7 @@ import pytest
 
 from quorumlog.client import AsyncClient, AsyncConsumer, AsyncProducer, Client, Consumer, Producer
 from quorumlog.client.base import errors
-from quorumlog.client.base.kafka_names import Elsewhere
+from quorumlog.client.base.kafka_names import MissingMethod
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.local.addresses import free_ports
 from tests.support.fake_node import FakeCluster, FakeNode
@@ -129,7 +129,7 @@ def test_both_flavours_have_the_same_names_arguments_and_docstrings(
     asynchronous: type, synchronous: type
 ) -> None:
     for name, member in inspect.getmembers(asynchronous):
-        if (name.startswith("_") and name != "__init__") or isinstance(member, Elsewhere):
+        if (name.startswith("_") and name != "__init__") or isinstance(member, MissingMethod):
             continue
         assert hasattr(synchronous, name), f"{synchronous.__name__}.{name} is missing"
         other = getattr(synchronous, name)

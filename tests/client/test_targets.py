@@ -18,7 +18,7 @@ LEADER, FOLLOWERS = "n1:1", ("n2:1", "n3:1")
 @pytest.fixture
 def endpoints() -> Endpoints:
     endpoints = Endpoints([LEADER, *FOLLOWERS], random=lambda: 0.5)
-    endpoints.leads(LEADER, "n1")
+    endpoints.set_leader(LEADER, "n1")
     return endpoints
 
 
@@ -39,7 +39,7 @@ class Nodes:
             return target.address
         if min(self.asked[each] for each in FOLLOWERS if each != self.leader) > 1:
             self.followers_asked.set()
-        self._endpoints.leads(self.leader)
+        self._endpoints.set_leader(self.leader)
         raise errors.NotLeader(
             "not the leader",
             attempts=[Attempt(target.address, "not the leader")],

@@ -52,7 +52,7 @@ async def test_nothing_goes_to_a_second_cluster(orders: LocalNode, bills: LocalN
         for each in list(connection.endpoints):
             connection.endpoints._table.pop(each.address)
         connection.endpoints.learn(bills.address)
-        connection.endpoints.leads(bills.address)
+        connection.endpoints.set_leader(bills.address)
         with pytest.raises(errors.WrongCluster):
             await client.create_topic("new")
         with pytest.raises(errors.WrongCluster):
@@ -89,7 +89,7 @@ async def test_two_clusters_of_one_name_are_told_apart(orders: LocalNode, tmp_pa
         async with AsyncClient(orders.address) as client:
             assert await client.list_topics()
             with pytest.raises(errors.WrongCluster):
-                await client._connection.look_at(twin.address, 5)
+                await client._connection.fetch_status(twin.address, 5)
             for each in list(client._connection.endpoints):
                 client._connection.endpoints._table.pop(each.address)
             client._connection.endpoints.learn(twin.address)

@@ -18,8 +18,8 @@ from quorumlog.client.base.errors import (
     UnknownTopic,
 )
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.embedded.front import LocalFront
 from quorumlog.embedded.link import LocalLink
+from quorumlog.embedded.listener import LocalListener
 from quorumlog.node.config.parse import Address
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, StreamCall
@@ -37,9 +37,9 @@ class World:
     def __init__(self) -> None:
         self.cancelled = 0
         self.written: list[int] = []
-        self.front = LocalFront(Address("in-process", 1))
+        self.listener = LocalListener(Address("in-process", 1))
         self.link = LocalLink()
-        self.link.front = self.front
+        self.link.listener = self.listener
         handlers = {
             Method.LIST_TOPICS: self.list,
             Method.DELETE_TOPIC: self.refuse,
@@ -48,7 +48,7 @@ class World:
             Method.PRODUCE_STREAM: self.talk,
         }
         services: Any = SimpleNamespace(runner=runner_of(handlers, ("n1", "in-process:1")))
-        self.front.listeners(SimpleNamespace(consensus=None), services, SimpleNamespace())  # type: ignore[arg-type]
+        self.listener.listeners(SimpleNamespace(consensus=None), services, SimpleNamespace())  # type: ignore[arg-type]
 
     async def list(self, raw: bytes, call: Call) -> bytes:
         return service_pb2.ListTopicsResponse(token=b"7").SerializeToString()
@@ -82,9 +82,9 @@ class World:
 @pytest.fixture
 async def world() -> AsyncIterator[World]:
     world = World()
-    await world.front.serve()
+    await world.listener.serve()
     yield world
-    await world.front.stop(0)
+    await world.listener.stop(0)
 
 
 async def settle() -> None:
@@ -161,7 +161,7 @@ async def test_a_front_that_stops_lets_calls_finish_and_takes_no_more(world: Wor
     slow = asyncio.ensure_future(world.fetch())
     stream = world.link.open_consume(TARGET, service_pb2.ConsumeRequest(offset=2))
     await settle()
-    stopping = asyncio.ensure_future(world.front.stop(0.01))
+    stopping = asyncio.ensure_future(world.listener.stop(0.01))
     assert [(await stream.read()).high_watermark for _ in range(2)] == [0, 1]
     await stopping
     with pytest.raises(ShuttingDown, match="the log is closed"):
@@ -175,7 +175,7 @@ async def test_a_failure_reaches_calls_under_way_and_later_ones(world: World) ->
     slow = asyncio.ensure_future(world.fetch())
     reading = asyncio.ensure_future(world.link.open_produce(TARGET).read())
     await settle()
-    world.front.fail(74, "the disk is gone")
+    world.listener.fail(74, "the disk is gone")
     for waiting in (slow, reading, world.fetch()):
         with pytest.raises(LogFailed, match="the disk is gone"):
             await waiting

@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from quorumlog.storage.archive.order import RewriteRequest, RewriteResult
+from quorumlog.storage.archive.request import RewriteRequest, RewriteResult
 from quorumlog.storage.archive.rewrite import TopicRewriter
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.archive.writer import name_files

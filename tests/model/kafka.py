@@ -10,7 +10,7 @@ from quorumlog.proto.protocol import BATCH_BYTES_MAX
 
 async def send_as_kafka(log, topic, outgoing, now_ms):
     """Return offset and Raft index of each record. Nothing is compressed: the model searches the disk."""
-    raft_group, stored = log._link.front._raft_group, {}
+    raft_group, stored = log._link.listener._raft_group, {}
     for partition in sorted({each.partition for each in outgoing}):
         given = {position: each for position, each in enumerate(outgoing) if each.partition == partition}
         encoded = [

@@ -94,7 +94,7 @@ class World(asyncio.BaseEventLoop):
                     await asyncio.sleep(BATCH_S)
                 else:
                     outcomes.append(step)
-            archive.take_in_all(orders, outcomes)
+            archive.adopt_all(orders, outcomes)
         finally:
             self._condensing -= 1
             archive.remove_unfinished("model")

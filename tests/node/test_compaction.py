@@ -15,7 +15,7 @@ from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner, planner, rewrite_process
 from quorumlog.node.cleaner.rewrite_process import run_rewrites
 from quorumlog.node.machine.machine import LogMachine
-from quorumlog.storage.archive.order import RewriteFailed, RewriteRequest
+from quorumlog.storage.archive.request import RewriteFailed, RewriteRequest
 from quorumlog.storage.errors import Corrupt
 from tests.node.conftest import StartNode
 from tests.support.local_node import LocalNode

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from quorumlog.client import AsyncClient
-from quorumlog.client.grpc.channels import FOR_CALLS, StreamPlaces
+from quorumlog.client.grpc.channels import FOR_CALLS, StreamSlots
 from quorumlog.node.grpc import listener as listening
 from quorumlog.node.peers import channels as node_channels
 from quorumlog.proto import service_pb2, service_pb2_grpc
@@ -25,7 +25,7 @@ def test_a_connection_is_never_given_more_streams_than_a_node_takes() -> None:
 
 
 def test_streams_share_connections_up_to_a_bound_and_reuse_free_ones() -> None:
-    places = StreamPlaces()
+    places = StreamSlots()
     numbers = [places.take("a") for _ in range(STREAMS_PER_CONNECTION * 2 + 1)]
     assert [numbers.count(each) for each in (FOR_CALLS, 1, 2, 3)] == [
         0,

@@ -311,7 +311,7 @@ async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded
             greeted.append((descriptor, os.fstat(descriptor)))
             client._connection._link._dialling[connection.address].cancel()
 
-        monkeypatch.setattr(ClientConnection, "greet", cancel_the_dial)
+        monkeypatch.setattr(ClientConnection, "send_hello", cancel_the_dial)
         client = AsyncClient(guarded.address, tls=authority.client("admin"))
         await client.connect()
         listing = asyncio.create_task(client.list_topics())

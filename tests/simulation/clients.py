@@ -53,7 +53,7 @@ class Client:
         """As client.connection does."""
         self.endpoints.succeeded(target.address)
         if leader is not None:
-            self.endpoints.leads(leader[1], leader[0])
+            self.endpoints.set_leader(leader[1], leader[0])
 
     def bad(self, target: Target, error: QuorumlogError) -> None:
         """As client.connection does. It knows the nodes that have come since."""
@@ -63,11 +63,11 @@ class Client:
         if isinstance(error, errors.NotLeader):
             self.endpoints.succeeded(target.address)
             if error.leader_address:
-                self.endpoints.leads(error.leader_address, error.leader_id)
+                self.endpoints.set_leader(error.leader_address, error.leader_id)
                 return
         ask_another = errors.ShuttingDown | errors.NotCaughtUp | errors.DataDamaged
         if isinstance(error, errors.NotLeader | errors.NoLeader):
-            self.endpoints.leads_not(target.address)
+            self.endpoints.clear_leader(target.address)
         elif error.answered and not isinstance(error, ask_another):
             self.endpoints.succeeded(target.address)
         else:

@@ -33,7 +33,7 @@ from quorumlog.raft import engine as engine_module
 from quorumlog.raft import event_loop
 from quorumlog.raft.network import transport as transport_module
 from quorumlog.storage import keyring
-from quorumlog.storage.archive.order import Outcome, RewriteRequest
+from quorumlog.storage.archive.request import Outcome, RewriteRequest
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.log import Log
@@ -171,7 +171,7 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
     except (Exception, asyncio.CancelledError):  # but not the death of the node
         archive.remove_unfinished("process")
         raise
-    archive.take_in_all(orders, outcomes)
+    archive.adopt_all(orders, outcomes)
     archive.remove_unfinished("process")
     archive.directory.sync()
     return outcomes

@@ -25,7 +25,7 @@ class Behind(Compacted):
         self._move_on()
         assert self._files(TOPIC) == self.kept != set()
         self.lacking = self._files("busy")
-        assert self.lacking.isdisjoint(self.follower.consensus.log.archive.here)
+        assert self.lacking.isdisjoint(self.follower.consensus.log.archive.local_files)
 
     def _move_on(self):
         """Write until the leader's log begins after its present end."""

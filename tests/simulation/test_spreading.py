@@ -61,7 +61,7 @@ def test_every_node_deletes_the_files_of_an_abandoned_attempt(monkeypatch, cause
         node.kill()
         play.cluster.events.after(3.0, node.start)
     play.cluster.run(4.0)
-    play.cluster.run_until(lambda: not any(files & node.consensus.log.archive.here for node in nodes))
+    play.cluster.run_until(lambda: not any(files & node.consensus.log.archive.local_files for node in nodes))
     play.cluster.network.intercept = None
     play.end()
 

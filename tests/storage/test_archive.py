@@ -21,13 +21,18 @@ from quorumlog.storage.archive import comparison, filtering, writer
 from quorumlog.storage.archive import source as archive_source
 from quorumlog.storage.archive.archive import Archive, archive_file
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
-from quorumlog.storage.archive.comparison import Differs
+from quorumlog.storage.archive.comparison import RewriteMismatch
 from quorumlog.storage.archive.newest import NewestRecords
-from quorumlog.storage.archive.order import RewriteRequest, RewriteResult, outcome_from_json, outcome_to_json
+from quorumlog.storage.archive.request import (
+    RewriteRequest,
+    RewriteResult,
+    outcome_from_json,
+    outcome_to_json,
+)
 from quorumlog.storage.archive.rewrite import TopicRewriter
 from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
-from quorumlog.storage.errors import Corrupt, NotHere
+from quorumlog.storage.errors import Corrupt, NotReplicated
 from quorumlog.storage.files import DirectoryEntry
 from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
 from quorumlog.storage.offset_index_set import OffsetIndexSet
@@ -50,8 +55,8 @@ class Shelf:
     def write(self, partitions: Sequence[Batches]) -> RewriteRequest:
         """Write the records as they are; return an order for them."""
         ends = [sum(map(len, batches)) for batches in partitions]
-        order = RewriteRequest(TOPIC, 0, (), (), 100, tuple((0, end) for end in ends))
-        writer = ArchiveWriter(self.directory, order, "m", 1 << 20)
+        request = RewriteRequest(TOPIC, 0, (), (), 100, tuple((0, end) for end in ends))
+        writer = ArchiveWriter(self.directory, request, "m", 1 << 20)
         for number, batches in enumerate(partitions):
             offset = 0
             for records in batches:
@@ -61,19 +66,19 @@ class Shelf:
         writer.finish()
         name_files(self.directory, writer.names, writer.sums)
         self.name(writer.sums, writer.sizes)
-        return replace(order, files=tuple(writer.sums))
+        return replace(request, files=tuple(writer.sums))
 
     def name(self, files: Sequence[int], sizes: Sequence[int]) -> None:
         for file in files:
             self.archive.found(file)
         self.archive.topics = {TOPIC: ArchivedTopic(100, tuple(files), tuple(sizes), 1)}
 
-    def rewrite(self, order: RewriteRequest, file_bytes: int = 400) -> RewriteResult:
-        rewriter = TopicRewriter(order, OpenFiles(self.directory, self.directory), "m", file_bytes)
+    def rewrite(self, request: RewriteRequest, file_bytes: int = 400) -> RewriteResult:
+        rewriter = TopicRewriter(request, OpenFiles(self.directory, self.directory), "m", file_bytes)
         for _ in rewriter.steps():
             pass
         assert rewriter.rewritten is not None
-        self.archive.take_in(rewriter.rewritten)
+        self.archive.adopt(rewriter.rewritten)
         self.name(rewriter.rewritten.files, rewriter.rewritten.sizes)
         return rewriter.rewritten
 
@@ -124,8 +129,8 @@ partitions = st.lists(st.lists(st.lists(records, min_size=1, max_size=6), max_si
 @settings(deadline=None, max_examples=150)
 def test_what_is_left_is_found_at_its_offset(partitions: Sequence[Batches], is_compaction: bool) -> None:
     shelf = Shelf()
-    order = replace(shelf.write(partitions), newest_only=is_compaction)
-    rewritten = shelf.rewrite(order)
+    request = replace(shelf.write(partitions), newest_only=is_compaction)
+    rewritten = shelf.rewrite(request)
     for number, batches in enumerate(partitions):
         expected = offsets(batches)
         assert shelf.read(number) == (newest(expected) if is_compaction else expected)
@@ -141,8 +146,8 @@ def test_what_is_left_is_found_at_its_offset(partitions: Sequence[Batches], is_c
 def test_old_tombstones_go_and_leave_a_trace(batches: Batches, before: int) -> None:
     """A batch is of entry 10 + its offset."""
     shelf = Shelf()
-    order = replace(shelf.write([batches]), newest_only=True, tombstones_before=10 + before)
-    rewritten = shelf.rewrite(order)
+    request = replace(shelf.write([batches]), newest_only=True, tombstones_before=10 + before)
+    rewritten = shelf.rewrite(request)
     base, limit = 0, 0  # the first batch that is not older
     for batch in batches:
         limit = base + len(batch) if base < before else limit
@@ -155,8 +160,8 @@ def test_old_tombstones_go_and_leave_a_trace(batches: Batches, before: int) -> N
 
 def test_records_before_the_start_go() -> None:
     shelf = Shelf()
-    order = shelf.write([[[Record(b"%d" % number)] for number in range(20)]])
-    shelf.rewrite(replace(order, extents=((12, 20),)))
+    request = shelf.write([[[Record(b"%d" % number)] for number in range(20)]])
+    shelf.rewrite(replace(request, extents=((12, 20),)))
     assert sorted(shelf.archive.rows(TOPIC, 0, 12, 10**6, 100)[0][1][1:2]) == [12]
     assert not shelf.archive.rows(TOPIC, 1, 0, 1, 1)
 
@@ -175,8 +180,8 @@ def test_many_keys_go_through_a_file(tmp_path: Path) -> None:
 
 def test_records_that_go_count_against_the_speed_limit() -> None:
     shelf, batch = Shelf(), [Record(b"value", b"key")]
-    order = replace(shelf.write([[batch] * 10]), newest_only=True)
-    steps = TopicRewriter(order, OpenFiles(shelf.directory, shelf.directory), "m").steps()
+    request = replace(shelf.write([[batch] * 10]), newest_only=True)
+    steps = TopicRewriter(request, OpenFiles(shelf.directory, shelf.directory), "m").steps()
     assert list(steps) == [len(encode_batch(batch, CODEC_ZSTD)[1])] * 30  # to search, to write, to compare
 
 
@@ -207,16 +212,16 @@ def test_the_search_for_the_newest_needs_no_memory_for_each_record(tmp_path: Pat
 def test_the_comparison_does_not_hold_all_keys(count: int, key_bytes: int, value: bytes | None) -> None:
     shelf, step = Shelf(), count // 100
     records = [Record(value, (b"%d" % number).ljust(key_bytes)) for number in range(count)]
-    order = shelf.write([[records[start : start + step] for start in range(0, count, step)]])
-    order = replace(order, newest_only=True, tombstones_before=10 * count)
+    request = shelf.write([[records[start : start + step] for start in range(0, count, step)]])
+    request = replace(request, newest_only=True, tombstones_before=10 * count)
     with patch.object(comparison, "KEYS", 200):
-        assert peak_bytes(lambda: shelf.rewrite(order)) < 3_000_000
+        assert peak_bytes(lambda: shelf.rewrite(request)) < 3_000_000
 
 
 def test_times_are_found_behind_what_was_taken_out() -> None:
     shelf = Shelf()
-    order = shelf.write([[[Record(b"v", b"k%d" % (number % 3))] for number in range(9)]])
-    shelf.rewrite(replace(order, newest_only=True))
+    request = shelf.write([[[Record(b"v", b"k%d" % (number % 3))] for number in range(9)]])
+    shelf.rewrite(replace(request, newest_only=True))
     offset_indexes = OffsetIndexSet(
         SimpleNamespace(archive=shelf.archive, bases=(100,), open_offset_index=None)
     )
@@ -286,22 +291,22 @@ def test_a_mistake_is_found_before_anyone_relies_on_the_result(bug: str) -> None
     keys = [b"a", b"b", b"a", b"c", b"d", b"a", b"c", b"e", b"f"]
     batches = [[Record(b"%d" % number, key) for number, key in enumerate(keys)], [Record(b"last", b"a")]]
     batches.append([Record(None, b"f")])
-    order = replace(shelf.write([batches]), newest_only=True)
+    request = replace(shelf.write([batches]), newest_only=True)
     owner, name, value = BUGS[bug]
-    with patch.object(owner, name, value), pytest.raises(Differs):
-        shelf.rewrite(order)
-    shelf.rewrite(order)
+    with patch.object(owner, name, value), pytest.raises(RewriteMismatch):
+        shelf.rewrite(request)
+    shelf.rewrite(request)
 
 
-def test_a_damaged_source_is_noticed() -> None:
+def test_a_corrupt_source_is_noticed() -> None:
     shelf = Shelf()
-    order = shelf.write([[[Record(b"value-%d" % number)] for number in range(9)]])
-    path = shelf.directory.file(order.files[0], "data")
+    request = shelf.write([[[Record(b"value-%d" % number)] for number in range(9)]])
+    path = shelf.directory.file(request.files[0], "data")
     inode = shelf.directory.files.names[path]  # type: ignore[attr-defined]
     inode.cached[40] ^= 1
     with pytest.raises(Corrupt, match="body crc"):
-        shelf.rewrite(order)
-    check = shelf.archive.begin_check(archive_file(order.files[0]))
+        shelf.rewrite(request)
+    check = shelf.archive.begin_check(archive_file(request.files[0]))
     with pytest.raises(Corrupt, match="sum: expected"):
         check.step(10**9)
 
@@ -310,18 +315,20 @@ def test_a_file_that_is_not_here_says_so() -> None:
     shelf = Shelf()
     shelf.archive.topics = {TOPIC: ArchivedTopic(100, (17,), (1,), 1)}
     assert shelf.archive.lacks_any
-    with pytest.raises(NotHere, match=r"17\.data has not been copied"):
+    with pytest.raises(NotReplicated, match=r"17\.data has not been copied"):
         shelf.archive.end(TOPIC, 0)
 
 
 def test_orders_and_results_travel_as_text() -> None:
-    order = RewriteRequest(3, 9, (2**64 - 1,), (1, 5), 9, ((0, 5), (2, 7)), newest_only=True)
-    assert RewriteRequest.from_json(order.to_json()) == order
+    request = RewriteRequest(3, 9, (2**64 - 1,), (1, 5), 9, ((0, 5), (2, 7)), newest_only=True)
+    assert RewriteRequest.from_json(request.to_json()) == request
     rewritten = RewriteResult(("a",), (1,), (2,), 3, 4, (0, 5))
     assert outcome_from_json(outcome_to_json(rewritten)) == rewritten
 
 
-def test_condensing_keeps_a_bounded_part_of_the_views_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rewriting_keeps_a_bounded_part_of_the_offset_indexes_in_memory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """With 10^8 short records all of them have 800 MB."""
     shelf = Shelf()
     files = shelf.rewrite(shelf.write([[[Record(b"%d" % number)] for number in range(30)]]), 1).files
@@ -354,15 +361,15 @@ def test_long_files_are_synced_in_parts(monkeypatch: pytest.MonkeyPatch) -> None
 def test_a_start_looks_at_names_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would take longer with each file, and there may be 65,536."""
     shelf = Shelf()
-    order = shelf.rewrite(shelf.write([[[Record(b"%d" % number)] for number in range(20)]]), file_bytes=1)
+    request = shelf.rewrite(shelf.write([[[Record(b"%d" % number)] for number in range(20)]]), file_bytes=1)
     disk = shelf.directory.files
     assert isinstance(disk, SimulatedDisk)
     disk.open(shelf.directory.path / "left.tmp", create=True)
     monkeypatch.setattr(DirectoryEntry, "size", property(lambda _: pytest.fail("a file was looked at")))
     disk.calls.clear()
     archive = Archive(shelf.directory, Quarantine([], lambda _: True))
-    archive.look()
-    assert archive.here >= set(order.files)
+    archive.scan()
+    assert archive.local_files >= set(request.files)
     assert (disk.calls["list"], disk.calls["unlink"], disk.calls["open"]) == (1, 1, 0)
 
 
@@ -392,5 +399,5 @@ def test_files_that_a_start_finds_survive_a_power_loss() -> None:
     disk, path = shelf.directory.files, shelf.directory.file(file, "data")
     assert isinstance(disk, SimulatedDisk)
     assert path not in disk.stored_names
-    Archive(shelf.directory, Quarantine([], lambda _: True)).look()
+    Archive(shelf.directory, Quarantine([], lambda _: True)).scan()
     assert path in disk.stored_names

@@ -11,7 +11,7 @@ from quorumlog.proto.batch import encode_values
 from quorumlog.storage.archive.archive import no_archive
 from quorumlog.storage.catalogue import segments
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.loader import Cold
+from quorumlog.storage.loader import CacheMiss
 from quorumlog.storage.offset_index import ANY_TIMESTAMP, ActiveOffsetIndex, BatchRow, Span
 from quorumlog.storage.offset_index_set import OffsetIndexSet
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
@@ -107,13 +107,13 @@ def test_lookups_equal_a_scan_though_the_log_changes_during_each_read(seed, monk
             try:
                 offset_indexes.loader.attempt(partial(history.check, *asked), results)
                 break
-            except Cold as cold:
+            except CacheMiss as cold:
                 results[cold.key], reads = cold.run(), reads + 1
                 history.change()
     assert reads > 50
 
 
-def test_a_corrupt_view_fails_only_the_lookups_that_need_it_until_its_repair():
+def test_a_corrupt_offset_index_fails_only_the_lookups_that_need_it_until_its_repair():
     history, rows = filled()
     offset_indexes, intact, history.files[5] = history.offset_indexes, history.files[5], b"corrupt"
     for row in (rows[3], rows[5]):
@@ -135,7 +135,7 @@ def test_a_corrupt_view_fails_only_the_lookups_that_need_it_until_its_repair():
     assert all(lookup() for lookup in lookups)
 
 
-def test_views_of_older_releases_are_scanned_for_timestamps_once():
+def test_offset_indexes_of_older_releases_are_scanned_for_timestamps_once():
     history, rows = filled(has_timestamps=False)
     offset_indexes = history.offset_indexes
     files = list(offset_indexes.file_spans(1, 0, 0, 1_000))

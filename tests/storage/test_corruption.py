@@ -188,7 +188,7 @@ def test_a_log_cut_at_every_byte_of_its_unsynced_frames_opens_with_the_whole_one
         assert open_log(torn.after_kill()).last_index == opened.last_index
 
 
-def test_a_bad_payload_below_the_watermark_is_fenced_and_what_follows_is_served() -> None:
+def test_a_bad_payload_below_the_watermark_is_quarantined_and_what_follows_is_served() -> None:
     disk, frames = three_segments()
     disk.flip(path(5, "log"), SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES, 0)
     log = open_log(disk)
@@ -201,7 +201,7 @@ def test_a_bad_payload_below_the_watermark_is_fenced_and_what_follows_is_served(
     assert log.last_index == 6
 
 
-def test_a_bad_header_below_the_watermark_fences_the_rest_and_nothing_is_cut() -> None:
+def test_a_bad_header_below_the_watermark_quarantines_the_rest_and_nothing_is_cut() -> None:
     disk, _ = three_segments()
     size = disk.names[path(5, "log")].size
     disk.flip(path(5, "log"), SEGMENT_HEADER_BYTES, 0)
@@ -223,7 +223,7 @@ def test_a_bad_header_below_the_watermark_fences_the_rest_and_nothing_is_cut() -
     assert disk.names[path(5, "log")].size == size
 
 
-def test_frames_that_a_state_covers_are_never_cut() -> None:
+def test_frames_that_a_snapshot_covers_are_never_cut() -> None:
     disk = SimulatedDisk()
     model = Model(disk)
     model.append(5, rolls=True)
@@ -237,7 +237,7 @@ def test_frames_that_a_state_covers_are_never_cut() -> None:
         open_log(crashed)
 
 
-def test_a_log_that_ends_before_what_a_state_covers_is_damaged() -> None:
+def test_a_log_that_ends_before_what_a_snapshot_covers_is_corrupt() -> None:
     disk = SimulatedDisk()
     log = open_log(disk)
     fill(log, 2, 10)
@@ -303,7 +303,7 @@ def test_a_stale_copy_of_a_segment_does_not_continue_the_chain() -> None:
 
 
 @pytest.mark.parametrize("base", [1, 3])
-def test_a_sealed_log_file_that_vanishes_while_open_is_damage(base: int) -> None:
+def test_a_sealed_log_file_that_vanishes_while_open_is_corruption(base: int) -> None:
     disk, _ = three_segments()
     log = open_log(disk)
     disk.unlink(path(base, "log"))
@@ -312,7 +312,7 @@ def test_a_sealed_log_file_that_vanishes_while_open_is_damage(base: int) -> None
     assert log.corruptions
 
 
-def test_a_sealed_log_file_that_was_cut_short_is_fenced_as_a_whole() -> None:
+def test_a_sealed_log_file_that_was_cut_short_is_quarantined_as_a_whole() -> None:
     disk, frames = three_segments()
     inode = disk.names[path(1, "log")]
     inode.resize(SEGMENT_HEADER_BYTES + frames[0].size + 3)
@@ -327,7 +327,7 @@ def test_a_sealed_log_file_that_was_cut_short_is_fenced_as_a_whole() -> None:
     assert serves(log, frames[2])
 
 
-def test_an_active_segment_that_was_cut_below_its_watermark_is_fenced() -> None:
+def test_an_active_segment_that_was_cut_below_its_watermark_is_quarantined() -> None:
     disk, frames = three_segments()
     for size in (4096, 4096 + 20, 4096 + frames[4].size + FRAME_HEADER_BYTES + 1):
         cut = disk.copy()
@@ -387,7 +387,7 @@ def test_a_log_whose_disk_cannot_sync_is_not_opened() -> None:
         open_log(disk)
 
 
-def test_a_manifest_that_does_not_fit_the_segments_is_damage() -> None:
+def test_a_manifest_that_does_not_fit_the_segments_is_corruption() -> None:
     disk, _ = three_segments()
     disk.names[GROUP / "manifest"].write(Manifest(1, 2, 0, 0).encode(IDENTITY), 0)
     assert open_log(disk).recovery.quarantined[0].file == "manifest"
@@ -445,7 +445,7 @@ def test_an_index_that_cannot_be_read_is_made_again() -> None:
     assert not log.corruptions
 
 
-def test_remembered_damage_is_bounded() -> None:
+def test_remembered_corruption_is_bounded() -> None:
     log = open_log(SimulatedDisk())
     for position in range(MAX_CORRUPTIONS + 10):
         log.report(Corrupt("file", position, None, "bad"))
@@ -453,7 +453,7 @@ def test_remembered_damage_is_bounded() -> None:
     assert len(log.corruptions) == MAX_CORRUPTIONS
 
 
-def test_a_read_error_is_damage_of_that_place() -> None:
+def test_a_read_error_is_corruption_of_that_place() -> None:
     disk, frames = three_segments()
     log = open_log(disk)
     for read in (lambda: log.read(5), lambda: log.read_raw(5, 100), lambda: log.read_body(5, 5000, 5)):
@@ -463,7 +463,7 @@ def test_a_read_error_is_damage_of_that_place() -> None:
     assert same([log.read(5)]) == same([frames[4]])
 
 
-def test_a_view_that_vanished_is_damage_and_a_lost_one_makes_replay_begin_before_it() -> None:
+def test_an_offset_index_that_vanished_is_corruption_and_a_lost_one_makes_replay_begin_before_it() -> None:
     disk, _ = three_segments()
     log = open_log(disk)
     disk.unlink(path(1, "view"))
@@ -472,7 +472,7 @@ def test_a_view_that_vanished_is_damage_and_a_lost_one_makes_replay_begin_before
     assert open_log(disk.copy()).load_snapshot() == (1, None)
 
 
-def test_a_truncated_view_or_state_is_damage() -> None:
+def test_a_truncated_offset_index_or_snapshot_is_corruption() -> None:
     disk, _ = three_segments()
     for file in (path(1, "view"), path(5, "state")):
         for size in (0, 10, disk.names[file].size - 1):
@@ -487,7 +487,7 @@ def test_a_truncated_view_or_state_is_damage() -> None:
             assert log.corruptions
 
 
-def test_without_any_usable_state_a_log_that_starts_later_cannot_be_replayed() -> None:
+def test_without_any_usable_snapshot_a_log_that_starts_later_cannot_be_replayed() -> None:
     disk = SimulatedDisk()
     model = Model(disk)
     for _ in range(3):

@@ -219,7 +219,7 @@ def decided(disk: SimulatedDisk) -> Installation:
 
 @pytest.mark.parametrize("suffix", ["state", "log"])
 @pytest.mark.parametrize("how", ["flipped", "missing"])
-def test_nothing_is_removed_for_a_beginning_that_is_damaged(suffix: str, how: str) -> None:
+def test_nothing_is_removed_for_a_beginning_that_is_corrupt(suffix: str, how: str) -> None:
     disk = SimulatedDisk()
     decided(disk)
     disk = disk.after_kill()
@@ -315,7 +315,7 @@ def test_flags_that_are_not_known_are_refused() -> None:
         Manifest.decode(bytes(data), IDENTITY)
 
 
-def test_a_state_is_read_piece_by_piece_and_verified_with_the_last() -> None:
+def test_a_snapshot_is_read_piece_by_piece_and_verified_with_the_last() -> None:
     disk = SimulatedDisk()
     log = old_log(disk).log
     log.write_snapshot(7, bytes(range(250)))
@@ -334,7 +334,7 @@ def test_a_state_is_read_piece_by_piece_and_verified_with_the_last() -> None:
 
 
 @pytest.mark.parametrize("how", ["longer", "another base", "missing"])
-def test_a_state_that_is_not_what_its_name_says_is_damaged(how: str) -> None:
+def test_a_snapshot_that_is_not_what_its_name_says_is_corrupt(how: str) -> None:
     disk = SimulatedDisk()
     log = old_log(disk).log
     path = GROUP / "log" / file_name(7, "state")
@@ -365,6 +365,6 @@ def test_a_drop_that_fails_ends_the_log_and_is_finished_when_it_is_opened(operat
     assert [name for name in names_of(disk) if found.first_index == 7 and name < file_name(7, "index")] == []
 
 
-def test_a_state_of_another_size_than_it_says_is_damaged() -> None:
+def test_a_snapshot_of_another_size_than_it_says_is_corrupt() -> None:
     with pytest.raises(Corrupt, match="size: expected 3, got 4"):
         decode_snapshot(encode_snapshot(7, b"abc") + b"d", 7, "name")

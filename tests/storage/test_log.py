@@ -227,7 +227,7 @@ def test_an_entry_that_starts_no_segment_takes_back_an_empty_one() -> None:
     assert same(contents(log)[:5]) == same(kept)
 
 
-def test_truncating_what_a_state_covers_is_a_bug() -> None:
+def test_truncating_what_a_snapshot_covers_is_a_bug() -> None:
     model = Model(SimulatedDisk())
     model.append(10)
     model.append(10, rolls=True)
@@ -264,7 +264,7 @@ def test_the_first_kept_segment_can_be_emptied() -> None:
     model.check()
 
 
-def test_dropping_needs_a_segment_and_its_state_and_dropping_nothing_is_fine() -> None:
+def test_dropping_needs_a_segment_and_its_snapshot_and_dropping_nothing_is_fine() -> None:
     model = Model(SimulatedDisk())
     for _ in range(3):
         model.append(10, rolls=True)

@@ -44,13 +44,13 @@ def repair(log: Log, base: int) -> None:
     log.install_copy(copy, None)
 
 
-def test_the_newest_state_that_can_be_used_and_the_first_one_are_missed() -> None:
+def test_the_newest_snapshot_that_can_be_used_and_the_first_one_are_missed() -> None:
     assert missed(open_log(without_snapshots())) == {SealedFile(3, "state"), SealedFile(6, "state")}
     assert missed(open_log(without_snapshots(without_offset_indexes=True))) == {SealedFile(3, "state")}
 
 
 @pytest.mark.parametrize("base", [3, 6])
-def test_a_state_that_was_missing_is_used_and_lasts_when_a_repair_has_put_it_back(base: int) -> None:
+def test_a_snapshot_that_was_missing_is_used_and_lasts_when_a_repair_has_put_it_back(base: int) -> None:
     disk = without_snapshots()
     log = open_log(disk)
     missed(log)
@@ -61,7 +61,7 @@ def test_a_state_that_was_missing_is_used_and_lasts_when_a_repair_has_put_it_bac
     assert open_log(disk.copy()).load_snapshot() == (base, snapshot_of(base))
 
 
-def test_only_a_state_before_a_newer_one_is_lost_and_not_late() -> None:
+def test_only_a_snapshot_before_a_newer_one_is_lost_and_not_late() -> None:
     log = open_log(without_snapshots())
     missed(log)
     repair(log, 3)
@@ -72,7 +72,7 @@ def test_only_a_state_before_a_newer_one_is_lost_and_not_late() -> None:
     assert SealedFile(5, "state") in log.quarantined
 
 
-def test_a_state_of_another_log_is_refused() -> None:
+def test_a_snapshot_of_another_log_is_refused() -> None:
     log = open_log(without_snapshots())
     other = SimulatedDisk()
     model = Model(other)
@@ -86,7 +86,7 @@ def test_a_state_of_another_log_is_refused() -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("without_offset_indexes", [False, True])
 @pytest.mark.parametrize("power_loss", [False, True])
-def test_a_crash_while_the_log_takes_a_leaders_state_costs_no_entry(
+def test_a_crash_while_the_log_takes_a_leaders_snapshot_costs_no_entry(
     without_offset_indexes: bool, power_loss: bool
 ) -> None:
     """The log begins with that segment, or it misses its state still."""

@@ -12,7 +12,7 @@ from quorumlog.raft.cluster_clock import ClusterClock
 from quorumlog.raft.maintenance.retention import Retention
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.derived_files import DerivedFiles
-from quorumlog.storage.errors import NotHere
+from quorumlog.storage.errors import NotReplicated
 from quorumlog.storage.log import Log
 from quorumlog.storage.offset_index import ActiveOffsetIndex
 from quorumlog.storage.quarantine import SealedFile
@@ -124,7 +124,7 @@ def test_it_looks_at_a_few_segments_however_many_there_are(operation: str, logs:
     assert looked_at[1] - looked_at[0] <= 40, looked_at
 
 
-def test_the_usable_states_are_found_in_one_walk() -> None:
+def test_the_usable_snapshots_are_found_in_one_walk() -> None:
     """20,000 segments took 14 s."""
     bases = Counted(range(1, MANY + 1))
     directory = SegmentDirectory(SimulatedDisk(), GROUP)
@@ -133,7 +133,7 @@ def test_the_usable_states_are_found_in_one_walk() -> None:
     assert bases.looked_at <= MANY
 
 
-def test_a_state_that_lacks_a_view_before_it_is_not_usable() -> None:
+def test_a_snapshot_that_lacks_an_offset_index_before_it_is_not_usable() -> None:
     derived = DerivedFiles(SegmentDirectory(SimulatedDisk(), GROUP), {1, 2, 4}, {2, 3, 4, 5})
     assert derived.usable_snapshots((1, 2, 3, 4, 5)) == [3, 2]
     assert derived.newest_snapshot == 5
@@ -186,6 +186,6 @@ def test_nothing_is_skipped_between_the_archive_and_a_log_that_begins_later(
     log._bases = log.bases[5:]
     log.offset_indexes.forget_before(log.first_index)
     for offset in (1, 2, 4):
-        with pytest.raises(NotHere, match="have not been backfilled"):
+        with pytest.raises(NotReplicated, match="have not been backfilled"):
             log.offset_indexes.rows(TOPIC, 0, offset, 0, 1)
     assert [row.base_offset for _, row in log.offset_indexes.rows(TOPIC, 0, 5, 0, 1)] == [5]

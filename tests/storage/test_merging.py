@@ -21,9 +21,9 @@ from quorumlog.proto.batch import (
     encode_batch,
 )
 from quorumlog.proto.checksum import key_id_of
-from quorumlog.storage.archive.comparison import Differs
+from quorumlog.storage.archive.comparison import RewriteMismatch
 from quorumlog.storage.archive.merging import MERGED_BYTES, Merger, split
-from quorumlog.storage.archive.order import RewriteResult
+from quorumlog.storage.archive.request import RewriteResult
 from quorumlog.storage.archive.source import Batch, OpenFiles, TopicSource
 from quorumlog.storage.keyring import Keyring
 from quorumlog.storage.offset_index import BatchRow
@@ -60,10 +60,10 @@ def test_any_series_of_rewrites_gives_the_same_records_with_and_without_merging(
     sizes = [1] * 20 + [2, 3, 5, 20]
     written = [[[random_record(dice) for _ in range(dice.choice(sizes))] for _ in range(80)] for _ in "ab"]
     shelves = Shelf(), Shelf()
-    orders = [replace(shelf.write(written), merges=shelf is shelves[1]) for shelf in shelves]
+    requests = [replace(shelf.write(written), merges=shelf is shelves[1]) for shelf in shelves]
     for step in range(6):
         change: dict[str, Any] = {
-            "extents": tuple((first + dice.randrange(8), end) for first, end in orders[0].extents),
+            "extents": tuple((first + dice.randrange(8), end) for first, end in requests[0].extents),
             "newest_only": step > 0 and dice.random() < 0.7,
             "tombstones_before": dice.randrange(150),
             "young_after_ms": dice.choice([0, 1_000 + dice.randrange(150), 1_000 + 20 * step]),
@@ -74,8 +74,8 @@ def test_any_series_of_rewrites_gives_the_same_records_with_and_without_merging(
         }
         seen = []
         for number, shelf in enumerate(shelves):
-            result = shelf.rewrite(replace(orders[number], **change), 2_000)
-            orders[number] = replace(orders[number], **change, files=result.files)
+            result = shelf.rewrite(replace(requests[number], **change), 2_000)
+            requests[number] = replace(requests[number], **change, files=result.files)
             batches = [stored(shelf, result, partition) for partition in (0, 1)]
             assert step or any(row.encoding == ENCODING_MERGED for row, _ in batches[0]) == bool(number)
             counts = result.records, result.tombstones, result.deletes_gone
@@ -86,8 +86,8 @@ def test_any_series_of_rewrites_gives_the_same_records_with_and_without_merging(
 @pytest.mark.parametrize("size", [100, 1_000])
 def test_single_records_take_little_more_than_their_payload(size: int) -> None:
     dice, shelf = random.Random(1), Shelf()
-    order = shelf.write([[[Record(dice.randbytes(size), timestamp_ms=each % 7)] for each in range(1_000)]])
-    result = shelf.rewrite(replace(order, merges=True), 1 << 30)
+    request = shelf.write([[[Record(dice.randbytes(size), timestamp_ms=each % 7)] for each in range(1_000)]])
+    result = shelf.rewrite(replace(request, merges=True), 1 << 30)
     assert sum(result.sizes) < 1.15 * size * 1_000
     for row, _ in stored(shelf, result):
         assert row.body_size < 1.1 * MERGED_BYTES
@@ -128,5 +128,5 @@ def test_the_comparison_notices_a_wrong_part(column: str, monkeypatch: pytest.Mo
 
     monkeypatch.setattr(Parts, "write", wrong)
     shelf = Shelf()
-    with pytest.raises(Differs):
+    with pytest.raises(RewriteMismatch):
         shelf.rewrite(replace(shelf.write([[[Record(b"value")]] * 3]), merges=True))

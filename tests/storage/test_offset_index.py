@@ -224,7 +224,7 @@ def test_what_was_dropped_is_not_found() -> None:
     assert offset_indexes.rows(1, 0, 4, 10, 1)[0][1].base_offset == 4
 
 
-def test_views_stay_in_memory_until_they_are_sealed_and_a_new_start_forgets_them() -> None:
+def test_offset_indexes_stay_in_memory_until_they_are_sealed_and_a_new_start_forgets_them() -> None:
     made = segments([1, 1, 1, 1])
     source = Source(made)
     offset_indexes = OffsetIndexSet(source)

@@ -157,11 +157,11 @@ def test_the_newer_valid_slot_counts() -> None:
 
 
 @given(st.binary(max_size=100))
-def test_a_state_comes_back(snapshot: bytes) -> None:
+def test_a_snapshot_comes_back(snapshot: bytes) -> None:
     assert decode_snapshot(encode_snapshot(5, snapshot), 5, "s") == snapshot
 
 
-def test_every_flipped_bit_of_a_state_or_manifest_is_noticed() -> None:
+def test_every_flipped_bit_of_a_snapshot_or_manifest_is_noticed() -> None:
     for good, decode in (
         (encode_snapshot(5, b"some state"), lambda data: decode_snapshot(data, 5, "s")),
         (Manifest(5, 2, 1, 99).encode(IDENTITY), lambda data: Manifest.decode(data, IDENTITY)),
@@ -179,7 +179,7 @@ def test_every_flipped_bit_of_a_state_or_manifest_is_noticed() -> None:
             decode(good + b"x")
 
 
-def test_a_state_of_another_segment_or_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_of_another_segment_or_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(Corrupt, match="base"):
         decode_snapshot(encode_snapshot(5, b""), 6, "s")
     with monkeypatch.context() as context:

@@ -95,7 +95,7 @@ def compared_positions(disk: SimulatedDisk, file: Path) -> list[int]:
     ],
     ids=lambda file: file.name.lstrip("0"),
 )
-def test_every_flipped_bit_of_a_sealed_file_is_found_and_fences_that_file_alone(file: Path) -> None:
+def test_every_flipped_bit_of_a_sealed_file_is_found_and_quarantines_that_file_alone(file: Path) -> None:
     """Rows 7, 8 and 10: header page, every field of frames, payloads, index, views, states."""
     disk, frames = three_segments()
     rng = random.Random(7)
@@ -189,7 +189,7 @@ def test_a_read_error_is_found_and_does_not_end_the_walk() -> None:
     assert same([log.read(3)]) == same(frames[2:3])
 
 
-def test_a_read_error_while_opening_fences_the_segment() -> None:
+def test_a_read_error_while_opening_quarantines_the_segment() -> None:
     disk, _ = three_segments()
     log = open_log(disk)
     disk.fail("open", errno.EIO, name=path(1, "log").name)
@@ -198,7 +198,7 @@ def test_a_read_error_while_opening_fences_the_segment() -> None:
     assert list(log.quarantined) == [SealedFile(1, "log")]
 
 
-def test_a_damaged_header_hides_only_the_end_of_the_segment_before() -> None:
+def test_a_corrupt_header_hides_only_the_end_of_the_segment_before() -> None:
     disk, _ = three_segments()
     disk.flip(path(3, "log"), 50, 0)
     assert scrub(open_log(disk)) == [path(3, "log").name]
@@ -224,7 +224,7 @@ def test_a_walk_is_made_of_small_steps() -> None:
 
 
 @pytest.mark.parametrize("change", ["drop", "truncate", "seal"])
-def test_what_changes_while_it_is_walked_over_is_no_damage(change: str) -> None:
+def test_what_changes_while_it_is_walked_over_is_no_corruption(change: str) -> None:
     steps = 0
     while True:
         disk = SimulatedDisk()
@@ -254,7 +254,7 @@ def test_what_changes_while_it_is_walked_over_is_no_damage(change: str) -> None:
         steps += 1
 
 
-def test_a_fence_goes_with_its_segment() -> None:
+def test_a_quarantine_goes_with_its_segment() -> None:
     disk, _ = three_segments()
     disk.flip(path(1, "log"), 5000 - 900, 0)
     disk.flip(path(3, "view"), 80, 0)
@@ -264,7 +264,7 @@ def test_a_fence_goes_with_its_segment() -> None:
     assert list(log.quarantined) == [SealedFile(3, "view")]
 
 
-def test_a_fence_goes_with_a_truncation() -> None:
+def test_a_quarantine_goes_with_a_truncation() -> None:
     disk = SimulatedDisk()
     model = Model(disk)
     for _ in range(3):
@@ -282,7 +282,7 @@ def test_a_fence_goes_with_a_truncation() -> None:
 # Serving beside a fence ----------------------------------------------------------------------
 
 
-def test_a_fenced_segment_is_refused_and_all_else_goes_on() -> None:
+def test_a_quarantined_segment_is_refused_and_all_else_goes_on() -> None:
     """Row 7."""
     disk, frames = three_segments()
     disk.flip(path(1, "log"), SEGMENT_HEADER_BYTES + frames[0].size + FRAME_HEADER_BYTES, 0)
@@ -309,7 +309,7 @@ def test_a_fenced_segment_is_refused_and_all_else_goes_on() -> None:
     assert bytes(disk.names[path(1, "log")].cached) == before, "nothing is cut, nothing is healed"
 
 
-def test_a_fenced_view_is_not_opened_and_a_table_that_is_bad_fences_it() -> None:
+def test_a_quarantined_offset_index_is_not_opened_and_a_table_that_is_bad_quarantines_it() -> None:
     disk, _ = three_segments()
     disk.flip(path(1, "view"), 140, 0)
     log = open_log(disk)
@@ -341,7 +341,7 @@ def spoiled(file: Path) -> tuple[SimulatedDisk, bytes, list[Frame]]:
 
 
 @pytest.mark.parametrize("suffix", ["log", "view", "state", "index"])
-def test_a_copy_that_passes_takes_the_place_and_lifts_the_fence(suffix: str) -> None:
+def test_a_copy_that_passes_takes_the_place_and_lifts_the_quarantine(suffix: str) -> None:
     disk, good, frames = spoiled(path(3, suffix))
     log = open_log(disk)
     assert scrub(log) == [path(3, suffix).name]
@@ -445,7 +445,7 @@ def test_a_kill_or_power_loss_at_any_step_of_a_repair_leaves_the_bad_file_or_the
 
 
 @pytest.mark.parametrize("operation", ["create", "pwritev", "rename"])
-def test_a_full_disk_leaves_the_fence_and_the_log_goes_on(operation: str) -> None:
+def test_a_full_disk_leaves_the_quarantine_and_the_log_goes_on(operation: str) -> None:
     disk, good, _ = spoiled(path(3, "log"))
     log = open_log(disk)
     scrub(log)
@@ -555,7 +555,7 @@ def test_only_sealed_files_can_be_checked() -> None:
             log.begin_check(file)
 
 
-def test_a_seal_that_is_done_again_lifts_the_fences_of_what_it_writes() -> None:
+def test_a_seal_that_is_done_again_lifts_the_quarantines_of_what_it_writes() -> None:
     disk, frames = three_segments()
     offset_index = bytes(disk.names[path(3, "view")].cached)
     disk.flip(path(3, "view"), 20, 0)
@@ -569,7 +569,7 @@ def test_a_seal_that_is_done_again_lifts_the_fences_of_what_it_writes() -> None:
     del frames
 
 
-def test_a_log_that_lacks_a_segment_fences_nothing_and_refuses_to_change() -> None:
+def test_a_log_that_lacks_a_segment_quarantines_nothing_and_refuses_to_change() -> None:
     """Row 12: a missing segment is no damage of its neighbours."""
     disk, _ = three_segments()
     for suffix in ("log", "index", "view", "state"):

@@ -80,7 +80,7 @@ def test_reading_while_appending_rolling_and_syncing(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_reading_while_truncating_says_out_of_log_and_never_damage(tmp_path: Path) -> None:
+def test_reading_while_truncating_says_out_of_log_and_never_corruption(tmp_path: Path) -> None:
     log = Log.open(tmp_path, IDENTITY, options=OPTIONS)
     fill(log, 60, 300)
 
@@ -135,7 +135,7 @@ def test_reading_while_sealing_and_dropping(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_segment_that_a_truncation_has_cut_meanwhile_is_not_damaged(tmp_path: Path) -> None:
+def test_a_segment_that_a_truncation_has_cut_meanwhile_is_not_corrupt(tmp_path: Path) -> None:
     """A reader makes the index of a sealed segment again, while the segment becomes the active one."""
     log = Log.open(tmp_path, IDENTITY, options=OPTIONS)
     fill(log, 120, 300)

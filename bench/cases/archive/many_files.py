@@ -24,7 +24,7 @@ from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import TopicFacts
 from quorumlog.node.cleaner.plan import Layout, Piece, Rewrite
 from quorumlog.node.cleaner.rewriter import Rewriter
-from quorumlog.storage.archive.order import Outcome, RewriteRequest
+from quorumlog.storage.archive.request import Outcome, RewriteRequest
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.log import Log
@@ -173,6 +173,6 @@ async def _in_small_files(log: Log, orders: Sequence[RewriteRequest], _bytes_per
     segments = SegmentDirectory(archive.directory.files, group / "log")
     steps = rewrite_all(orders, OpenFiles(segments, archive.directory), "bench", file_bytes=1)
     outcomes = await asyncio.to_thread(lambda: [each for each in steps if not isinstance(each, int)])
-    archive.take_in_all(orders, outcomes)
+    archive.adopt_all(orders, outcomes)
     archive.directory.sync()
     return outcomes

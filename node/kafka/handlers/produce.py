@@ -32,11 +32,11 @@ from quorumlog.node.service.appending.append_request import (
     check_all_contents,
     writable_topic,
 )
-from quorumlog.node.service.appending.produce import MAX_BATCHES
 from quorumlog.node.service.throttle import WRITING
 from quorumlog.proto import service_pb2
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import PRODUCE_BATCHES_MAX
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.raft.base.proposal import Committed
 
@@ -111,8 +111,10 @@ class ProduceHandler:
                 raise KafkaError(ErrorCode.invalid_required_acks)
             if self._request["transactional_id"]:
                 raise KafkaError(ErrorCode.transactional_id_authorization_failed, NO_TRANSACTIONS)
-            if len(self._given) > MAX_BATCHES:
-                raise KafkaError(ErrorCode.invalid_request, f"a request has at most {MAX_BATCHES} batches")
+            if len(self._given) > PRODUCE_BATCHES_MAX:
+                raise KafkaError(
+                    ErrorCode.invalid_request, f"a request has at most {PRODUCE_BATCHES_MAX} batches"
+                )
             if not consensus.is_leader:
                 raise not_leader(consensus)
             if name.startswith(PREFIX):

@@ -25,7 +25,7 @@ from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.errors import Corrupt, NotHere
+from quorumlog.storage.errors import Corrupt, NotReplicated
 
 _OFFSETS_MAX: Final = 10_000  # per request
 _SEEK_ATTEMPTS: Final = 5  # one is repeated only if a commit or a rebalance overtakes it
@@ -238,7 +238,7 @@ class GroupService:
                 self._machine.offset_indexes.rows, topic.topic_id, described.partition, offset, 0, 1
             )
             located, *_ = await self._raft_group.reader.look_up(lookup)
-        except (Corrupt, NotHere, ValueError):  # ValueError: retention is about to move the group
+        except (Corrupt, NotReplicated, ValueError):  # ValueError: retention is about to move the group
             return 0
         return await self._raft_group.lookups.append_time_ms(located, offset)
 

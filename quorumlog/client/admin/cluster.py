@@ -93,7 +93,7 @@ class AsyncClusterAdmin(Surface):
         except errors.Unsupported:  # the leader runs the first release
             request = service_pb2.SetSyncPolicyRequest(policy=f"SYNC_{policy.upper()}")
             answer = await self._connection.call(request, write=True)
-            self._connection.saw(Token.of_index(answer.raft_index))
+            self._connection.observe_token(Token.of_index(answer.raft_index))
 
     async def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
         """Return the grants (ACL entries) in the log, sorted by id. Those in nodes' files also apply."""

@@ -8,7 +8,7 @@ from typing import Any, Final, Literal, TypeAlias
 
 from quorumlog.client.base.arguments import INT64_MAX, Duration, duration_ms, shown
 from quorumlog.client.base.errors import UnknownOption
-from quorumlog.client.base.options import TOPIC_NAMES, whole_option, with_given
+from quorumlog.client.base.options import TOPIC_NAMES, whole_option, with_overrides
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.units import size_bytes
 
@@ -45,7 +45,7 @@ class TopicLimits:
 
     def with_config(self, config: Mapping[str, Any] | None) -> TopicLimits:
         """Return a copy with the options in `config` applied. Raises UnknownOption."""
-        return with_given(self, config or {}, TOPIC_NAMES, others=("name", "partitions"))
+        return with_overrides(self, config or {}, TOPIC_NAMES, others=("name", "partitions"))
 
     def to_message(self) -> entry_pb2.TopicSettings:
         """Convert the settings to a protobuf message. Raises UnknownOption, WrongType, InvalidRequest."""

@@ -115,7 +115,7 @@ KAFKA_TOPIC_PREFIXES: Final = (
 )
 
 
-class Elsewhere:
+class MissingMethod:
     """A placeholder for a method that other clients have. It names the equivalent, and hasattr() is False.
 
     __getattr__ could do the same, but it slows every attribute lookup on the class: submit() took a third
@@ -135,11 +135,11 @@ class Elsewhere:
             raise
 
 
-def methods_elsewhere(kind: str) -> dict[str, Elsewhere]:
+def missing_methods(kind: str) -> dict[str, MissingMethod]:
     """Return stand-ins for the methods that a "Client", "Producer" or "Consumer" does not have, by name."""
     found = {}
     for entry, instead in INSTEAD.items():
         owner, _, name = entry.rpartition(".")
         if owner == kind:
-            found[name] = Elsewhere(name, instead)
+            found[name] = MissingMethod(name, instead)
     return found

@@ -28,7 +28,7 @@ _ONE: Final = (1).to_bytes(8, sys.byteorder)
 _Result = TypeVar("_Result")
 
 # Python handles signals only when the main thread wakes up.
-_LOOK_AGAIN_S = 0.5
+_RECHECK_S = 0.5
 
 
 def refuse_gevent() -> None:
@@ -45,7 +45,7 @@ def refuse_gevent() -> None:
         )
 
 
-class Doorbell:
+class Waker:
     """Schedules calls on an event loop from other threads. Create it before the loop runs; close it after."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -56,7 +56,7 @@ class Doorbell:
             self._event = FileIO(os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC), "r+")
             Context().run(loop.add_reader, self._event, self._answer, self._event)
 
-    def ring(self, function: Callable[[], None]) -> None:
+    def schedule(self, function: Callable[[], None]) -> None:
         """Schedule a function on the loop. It must not raise or depend on context variables."""
         if self._event is None:
             self._loop.call_soon_threadsafe(function)
@@ -77,10 +77,10 @@ class Doorbell:
 
 def _acquired(ended: threading.Lock) -> bool:
     """Wait briefly for the loop to release a lock, and return whether it did."""
-    if ended.acquire(timeout=_LOOK_AGAIN_S):
+    if ended.acquire(timeout=_RECHECK_S):
         return True
     with callback_locks_released():  # the call may be waiting for one of them
-        return ended.acquire(timeout=_LOOK_AGAIN_S)
+        return ended.acquire(timeout=_RECHECK_S)
 
 
 class _Call(Generic[_Result]):
@@ -153,7 +153,7 @@ class LoopThread:
         # Not Thread.is_alive(): if a signal interrupts that call, a live thread appears to have ended.
         self._has_ended = False
         self._loop = asyncio.new_event_loop()
-        self.doorbell = Doorbell(self._loop)
+        self.waker = Waker(self._loop)
         self._interrupted: set[_Call[Any]] = set()  # calls that the loop has yet to cancel
         self._thread = threading.Thread(target=self._run, name="quorumlog-client", daemon=True)
         try:
@@ -336,7 +336,7 @@ class LoopThread:
                 task.cancel()
             self._loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
             self._loop.close()
-            self.doorbell.close()
+            self.waker.close()
 
 
 if hasattr(os, "register_at_fork"):

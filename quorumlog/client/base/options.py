@@ -41,7 +41,7 @@ _SIMILARITY_MIN = 0.8  # admits a typo or a missing unit, but not another word
 _MOST = {"max_fetch_bytes": UINT32_MAX, "session_timeout_ms": 600_000}  # what the nodes accept
 
 
-def with_given(
+def with_overrides(
     options: _Options, given: Mapping[str, Any], names: Mapping[str, str], others: Collection[str] = ()
 ) -> _Options:
     """Return a copy of the dataclass `options` with the `given` values applied. Raises UnknownOption.
@@ -66,7 +66,7 @@ def with_given(
     return replace(options, **found)  # type: ignore[type-var]
 
 
-def sorted_out(known: Collection[str], named: Mapping[str, Any]) -> dict[str, Any]:
+def bind_arguments(known: Collection[str], named: Mapping[str, Any]) -> dict[str, Any]:
     """Return keyword arguments that fit a method with the `known` parameters. Raises UnknownOption.
 
     If the method takes a `config`, unknown names go there, because they may be Kafka's.

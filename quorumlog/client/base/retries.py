@@ -45,7 +45,7 @@ class Retry:
     failures: int = 0
     ambiguous: bool = False
     attempts: list[Attempt] = field(default_factory=list)
-    strangers: set[str] = field(default_factory=set)
+    foreign_servers: set[str] = field(default_factory=set)
 
     def after(self, error: QuorumlogError, now_s: float) -> float | None:
         """Return the seconds to wait before the next attempt, or None to give up and raise `verdict`."""
@@ -53,20 +53,20 @@ class Retry:
         self.attempts.extend(error.attempts)
         del self.attempts[:-MAX_ATTEMPTS_KEPT]
         self.ambiguous = self.ambiguous or may_be_applied(error)
-        if self._is_new_stranger(error):
+        if self._is_new_foreign_server(error):
             return 0.0
         if not error.retriable:
             return None
         pause_s = self._pause_s(error)
         return pause_s if now_s + pause_s + ATTEMPT_S_MIN < self.deadline_s else None
 
-    def _is_new_stranger(self, error: QuorumlogError) -> bool:
+    def _is_new_foreign_server(self, error: QuorumlogError) -> bool:
         """Return whether the error came from a server that is not a node, at an address not seen before."""
         if not isinstance(error, errors.Unsupported) or error.answered:
             return False
         addresses = {attempt.address for attempt in error.attempts}
-        is_new = not addresses <= self.strangers
-        self.strangers |= addresses
+        is_new = not addresses <= self.foreign_servers
+        self.foreign_servers |= addresses
         return is_new
 
     def _pause_s(self, error: QuorumlogError) -> float:

@@ -21,8 +21,8 @@ from types import FrameType, FunctionType, TracebackType
 from typing import Any
 
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.base.kafka_names import methods_elsewhere
-from quorumlog.client.base.options import sorted_out
+from quorumlog.client.base.kafka_names import missing_methods
+from quorumlog.client.base.options import bind_arguments
 
 # The special methods that are part of the public API.
 _SPECIAL = ("__init__", "__enter__", "__exit__", "__aenter__", "__aexit__")
@@ -58,7 +58,7 @@ class Surface:
             is_public = name in _SPECIAL or not name.startswith("_")
             if is_public and isinstance(member, FunctionType) and name not in written_out:
                 setattr(cls, name, _guarded(member))
-        for name, elsewhere in methods_elsewhere(cls.__name__.removeprefix("Async")).items():
+        for name, elsewhere in missing_methods(cls.__name__.removeprefix("Async")).items():
             if not hasattr(cls, name):
                 setattr(cls, name, elsewhere)
 
@@ -119,7 +119,7 @@ def _guarded(method: FunctionType) -> Callable[..., Any]:
     def call(*arguments: Any, **named: Any) -> Any:
         try:
             if named and not named.keys() <= known:
-                named = sorted_out(known, named)
+                named = bind_arguments(known, named)
             return method(*arguments, **named)
         except Exception as error:
             shorten(error)
@@ -129,7 +129,7 @@ def _guarded(method: FunctionType) -> Callable[..., Any]:
     async def call_async(*arguments: Any, **named: Any) -> Any:
         try:
             if named and not named.keys() <= known:
-                named = sorted_out(known, named)
+                named = bind_arguments(known, named)
             return await method(*arguments, **named)
         except Exception as error:
             shorten(error)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.endpoints import Endpoints
-from quorumlog.client.connection.reaching import LookAt
+from quorumlog.client.connection.reaching import FetchStatus
 from quorumlog.client.connection.stale_reads import is_current
 from quorumlog.proto import service_pb2
 
@@ -21,10 +21,10 @@ class Discovery:
     that node has responded there.
     """
 
-    def __init__(self, endpoints: Endpoints, look_at: LookAt) -> None:
-        """`look_at` requests a node's own status, and passes it to learn()."""
+    def __init__(self, endpoints: Endpoints, fetch_status: FetchStatus) -> None:
+        """`fetch_status` requests a node's own status, and passes it to learn()."""
         self._endpoints = endpoints
-        self._look_at = look_at
+        self._fetch_status = fetch_status
         self._externals: dict[str, str] = {}  # by node id
 
     def learn(self, status: service_pb2.StatusResponse, address: str = "") -> None:
@@ -50,12 +50,14 @@ class Discovery:
 
     async def try_external(self, timeout_s: float) -> None:
         """Try the external addresses that are not in use yet."""
-        await first_status(self._look_at, self._untried(), timeout_s, lambda address, status: False)
+        await first_status(self._fetch_status, self._untried(), timeout_s, lambda address, status: False)
 
     async def find_current(self, timeout_s: float) -> tuple[str, service_pb2.StatusResponse] | None:
         """Return the address and the local status of a node that is in touch with a leader, if any."""
         addresses = [*(each.address for each in self._endpoints), *self._untried()]
-        return await first_status(self._look_at, addresses, timeout_s, lambda _, status: is_current(status))
+        return await first_status(
+            self._fetch_status, addresses, timeout_s, lambda _, status: is_current(status)
+        )
 
     def _untried(self) -> list[str]:
         in_use = self._endpoints.address_of
@@ -63,7 +65,7 @@ class Discovery:
 
 
 async def first_status(
-    look_at: LookAt,
+    fetch_status: FetchStatus,
     addresses: Iterable[str],
     timeout_s: float,
     is_wanted: Callable[[str, service_pb2.StatusResponse], bool],
@@ -71,7 +73,7 @@ async def first_status(
     """Query all addresses concurrently. Return the first wanted response with its address, if any."""
 
     async def query(address: str) -> tuple[str, service_pb2.StatusResponse]:
-        return address, await look_at(address, timeout_s)
+        return address, await fetch_status(address, timeout_s)
 
     tasks = [asyncio.create_task(query(address)) for address in addresses]
     try:
@@ -102,7 +104,7 @@ class NodeRoute:
 
 
 async def find_route(
-    look_at: LookAt, endpoints: Endpoints, node_id: str, advertised: str, timeout_s: float
+    fetch_status: FetchStatus, endpoints: Endpoints, node_id: str, advertised: str, timeout_s: float
 ) -> NodeRoute:
     """Return the first route to a node that responds.
 
@@ -112,7 +114,7 @@ async def find_route(
 
     async def status_at(address: str) -> service_pb2.StatusResponse:
         try:
-            return await look_at(address, timeout_s)
+            return await fetch_status(address, timeout_s)
         except QuorumlogError:
             return service_pb2.StatusResponse()
 

@@ -125,7 +125,7 @@ class Endpoints:
         if advertised != external and advertised not in self.addresses:
             self._table.pop(advertised, None)
         if self.leader == advertised:
-            self.leads(external)
+            self.set_leader(external)
 
     def retain(self, node_ids: Collection[str], externals: Collection[str]) -> None:
         """Drop discovered addresses whose node is not in `node_ids`, and external ones not in `externals`."""
@@ -136,14 +136,14 @@ class Endpoints:
             if each.node_id in node_ids or address in self.addresses or address == self.leader
         }
 
-    def leads(self, address: str, node_id: str = "") -> None:
+    def set_leader(self, address: str, node_id: str = "") -> None:
         """Record that the node at this address is reported to be the leader."""
         address = self.resolve(address)
         if node_id or address not in self._table:
             self.learn(address, node_id)
         self.leader = address if address in self._table else None
 
-    def leads_not(self, address: str) -> None:
+    def clear_leader(self, address: str) -> None:
         """Record that this node is not the leader and knows none."""
         if self.leader == address:
             self.leader = None

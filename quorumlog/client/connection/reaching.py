@@ -23,11 +23,15 @@ MIN_LOOK_S = 0.05
 _FINAL_CAUSES = (known_causes.TLS_FAILED, known_causes.NOT_GRPC)
 
 # Requests the status of the node at an address, with a timeout in seconds. Raises QuorumlogError.
-LookAt: TypeAlias = Callable[[str, float], Awaitable[service_pb2.StatusResponse]]
+FetchStatus: TypeAlias = Callable[[str, float], Awaitable[service_pb2.StatusResponse]]
 
 
 async def reach(
-    look_at: LookAt, random: Callable[[], float], addresses: list[str], timeout_s: float, require_leader: bool
+    fetch_status: FetchStatus,
+    random: Callable[[], float],
+    addresses: list[str],
+    timeout_s: float,
+    require_leader: bool,
 ) -> None:
     """Return as soon as one node responds and, with `require_leader`, knows the leader.
 
@@ -37,7 +41,7 @@ async def reach(
     deadline_s = time.monotonic() + timeout_s
     causes: dict[str, QuorumlogError] = {}
     asking = {
-        asyncio.create_task(_ask(look_at, random, address, deadline_s, causes, require_leader))
+        asyncio.create_task(_ask(fetch_status, random, address, deadline_s, causes, require_leader))
         for address in addresses
     }
     try:
@@ -53,7 +57,7 @@ async def reach(
 
 
 async def _ask(
-    look_at: LookAt,
+    fetch_status: FetchStatus,
     random: Callable[[], float],
     address: str,
     deadline_s: float,
@@ -64,7 +68,7 @@ async def _ask(
     failures = 0
     while failures == 0 or time.monotonic() < deadline_s:
         try:
-            status = await look_at(address, max(MIN_LOOK_S, deadline_s - time.monotonic()))
+            status = await fetch_status(address, max(MIN_LOOK_S, deadline_s - time.monotonic()))
             if status.leader_id or not require_leader:
                 return True
             causes[address] = errors.NoLeader("", attempts=[Attempt(address, _no_leader(status))])
@@ -94,9 +98,9 @@ def _is_final(error: QuorumlogError) -> bool:
 def _failure(causes: Mapping[str, QuorumlogError], addresses: list[str], timeout_s: float) -> QuorumlogError:
     attempts = [attempt for address in addresses for attempt in causes[address].attempts]
     kinds = {type(error) for error in causes.values()}
-    strangers = [error for error in causes.values() if isinstance(error, errors.WrongCluster)]
-    if strangers:
-        return errors.WrongCluster(strangers[0].message, attempts=attempts)
+    foreign_servers = [error for error in causes.values() if isinstance(error, errors.WrongCluster)]
+    if foreign_servers:
+        return errors.WrongCluster(foreign_servers[0].message, attempts=attempts)
     if errors.NoLeader in kinds:
         return errors.NoLeader(f"the cluster has no leader; waited {timeout_s:g} s", attempts=attempts)
     (first, *_) = causes.values()

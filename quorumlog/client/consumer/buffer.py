@@ -31,7 +31,7 @@ def size_of(response: service_pb2.FetchResponse) -> int:
 class Buffer:
     """Responses in the order in which they arrived.
 
-    Bounded: readers add a response only while `has_room` is true.
+    Bounded: readers add a response only while `has_capacity` is true.
 
     Invariants:
 
@@ -55,7 +55,7 @@ class Buffer:
         return [cursor for cursor, _, _ in self._responses]
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether readers may fetch more."""
         return self.size < self.limit
 

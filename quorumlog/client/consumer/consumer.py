@@ -51,7 +51,7 @@ _AT_ONCE = 100
 _AT_ONCE_BYTES = 64 * 1024
 
 
-class Callouts:
+class CallbackRunner:
     """Calls that run one at a time and precede the next records. A cancelled read does not cancel them."""
 
     def __init__(self) -> None:
@@ -115,12 +115,12 @@ def _membership(
     topics: Sequence[TopicChoice],
     core: ConsumerCore[Any, Any],
     reading: Reading[Any, Any],
-    callouts: Callouts,
+    callback_runner: CallbackRunner,
 ) -> Membership[MemberPartitions]:
     """Create a consumer's group membership. Raises UnknownOption."""
     in_group, wake = options.in_group(topics), reading.changed.set
-    on_gap = in_group.told_of_gap if options.on_gap is None else callouts.deferred(in_group.told_of_gap)
-    group_reading = GroupReading(core, reading.follow, on_gap)
+    on_gap = in_group.report_gap if options.on_gap is None else callback_runner.deferred(in_group.report_gap)
+    group_reading = GroupReading(core, reading.run_effects, on_gap)
     partitions = partial(MemberPartitions, connection, in_group, group_reading, wake)
     join = service_pb2.MemberJoin(settings=options.group_settings)
     membership = Membership(connection, in_group, join, partitions, wake)
@@ -154,7 +154,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
             deserializers = Deserializers(options.key_deserializer, options.value_deserializer)
         self._core: ConsumerCore[K, V] = ConsumerCore(options.max_buffered_bytes, deserializers)
         self._deserializers = deserializers
-        self._callouts = Callouts()
+        self._callback_runner = CallbackRunner()
         has_begun = partial(connection.consumers.add, self)
         self._reading = Reading(connection, options, self._core, has_begun)
         self._locator = self._reading.locator
@@ -195,7 +195,12 @@ class AsyncConsumer(Surface, Generic[K, V]):
                 return
             if self._options.group is not None:
                 membership = _membership(
-                    self._connection, self._options, self._topics, self._core, self._reading, self._callouts
+                    self._connection,
+                    self._options,
+                    self._topics,
+                    self._core,
+                    self._reading,
+                    self._callback_runner,
                 )
                 await membership.start()
                 self._membership = membership
@@ -364,9 +369,9 @@ class AsyncConsumer(Surface, Generic[K, V]):
         self._core.check_assigned(old.topic_partition)  # it may have changed meanwhile
         before = self._core.position(old.topic_partition)
         self._core.seek(moved)
-        self._reading.follow()
+        self._reading.run_effects()
         if self._membership is not None:
-            await self._membership.holdings.sought(old.topic_partition, before)
+            await self._membership.holdings.on_seek(old.topic_partition, before)
 
     async def seek_to_beginning(self, *partitions: tuple[str, int]) -> None:
         """Move to the first readable record of each partition."""
@@ -382,13 +387,13 @@ class AsyncConsumer(Surface, Generic[K, V]):
         """Stop returning records of these partitions until resume(). None are buffered meanwhile."""
         for partition in await self._chosen(partitions):
             self._core.pause(partition)
-        self._reading.follow()
+        self._reading.run_effects()
 
     async def resume(self, *partitions: tuple[str, int]) -> None:
         """Resume paused partitions at their next record."""
         for partition in await self._chosen(partitions):
             self._core.resume(partition)
-        self._reading.follow()
+        self._reading.run_effects()
 
     async def paused(self) -> list[TopicPartition]:
         """Return the paused partitions."""
@@ -407,7 +412,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         await self._settled()
         chosen = None if offsets is None else {parse_partition(each): end for each, end in offsets.items()}
         if self._membership is not None:
-            self._membership.asked()  # a program that commits is not stalled
+            self._membership.polled()  # a program that commits is not stalled
         await self._group.commit(chosen)
 
     async def committed(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int | None]:
@@ -479,19 +484,19 @@ class AsyncConsumer(Surface, Generic[K, V]):
             group = None if self._membership is None else self._membership.holdings
             if group is not None:
                 await group.settle()
-            if self._callouts.running:
-                await self._callouts.wait()
+            if self._callback_runner.running:
+                await self._callback_runner.wait()
                 continue
             before = {} if group is None else group.positions()
             try:
                 taken = take()
             finally:
-                self._reading.follow()
+                self._reading.run_effects()
             if not taken and self._deserializers is not None and self._core.staging.pending:
-                self._callouts.deserialize(self._core.staging, self._deserializers)
+                self._callback_runner.deserialize(self._core.staging, self._deserializers)
                 continue
             if taken and group is not None:
-                await group.given_out(before)
+                await group.on_delivered(before)
             if taken or not await self._wait_for_more(deadline):
                 if taken and (self._tracing is not None or self._core.handover.first is None):
                     self._received(self._core.handover.waiting if taken is True else taken, began_ns)
@@ -508,7 +513,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         if not self._core.cursors and self._membership is None:
             raise errors.UnknownOption("consumer: nothing to read; pass a topic, or assign() partitions")
         failure = self._core.take_failure()
-        self._reading.follow()
+        self._reading.run_effects()
         if failure is not None:
             raise failure
         if self._core.exhausted:

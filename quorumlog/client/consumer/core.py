@@ -285,9 +285,9 @@ class ConsumerCore(Generic[K, V]):
     # For the readers.
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether readers may fetch more."""
-        return self._buffer.has_room
+        return self._buffer.has_capacity
 
     def arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
         """Buffer a response. Raises DataDamaged or MissingExtra with nothing changed."""

@@ -73,7 +73,7 @@ class Reading(Generic[K, V]):
         """Replace the assignment. New partitions begin at the consumer's start."""
         new = [each for each in dict.fromkeys(partitions) if each not in self._core.cursors]
         self._core.assign(partitions, await self.locator.cursors(new, deadline))
-        self.follow()
+        self.run_effects()
 
     async def assign_topics(self, topics: Collection[str]) -> None:
         """Assign the partitions of these topics that the options select."""
@@ -119,7 +119,7 @@ class Reading(Generic[K, V]):
             cursor.strict = self._options.strict
             core.add(cursor)
             core.start(each)
-        self.follow()
+        self.run_effects()
 
     def tolerate(self, tolerates: Callable[[str, Exception], bool]) -> None:
         """Set the function that decides which topic errors are hidden from the user."""
@@ -140,7 +140,7 @@ class Reading(Generic[K, V]):
             task.cancel()
         await asyncio.gather(self._readers.close(), *tasks, return_exceptions=True)
 
-    def follow(self) -> None:
+    def run_effects(self) -> None:
         """Carry out the core's effects."""
         while effects := self._core.effects():
             for effect in effects:
@@ -163,10 +163,10 @@ class Reading(Generic[K, V]):
 
     def _arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
         """Pass a reader's response to the core."""
-        self._connection.meter.held_back(response.throttled_ms)
+        self._connection.meter.throttled(response.throttled_ms)
         self._connection.meter.fetched(cursor.topic, response)
         self._core.arrived(cursor, response)
-        self.follow()
+        self.run_effects()
         self.changed.set()
 
     def _reader_ended(self, cursor: AnyCursor, error: BaseException | None) -> None:
@@ -187,7 +187,7 @@ class Reading(Generic[K, V]):
             self._core.not_replaced(topic, _told(TopicPartition(topic, 0), error))
         finally:
             del self._replacing[topic]
-            self.follow()
+            self.run_effects()
             self.changed.set()
 
 

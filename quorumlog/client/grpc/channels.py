@@ -55,15 +55,15 @@ OpenChannel: TypeAlias = Callable[[str], Any]
 
 # After its certificate was replaced, a channel stays open for calls that are about to begin, and then for its
 # streams.
-_IN_HAND_S = 10.0
+_GRACE_S = 10.0
 _RETIRING_S = 3600.0
 # The minimum interval between two checks of the TLS files.
-_LOOK_AGAIN_S = 1.0
+_RECHECK_S = 1.0
 
 FOR_CALLS: Final = 0  # the connection without streams: calls never wait behind them
 
 
-class StreamPlaces:
+class StreamSlots:
     """Counts the streams on each connection, which is identified by its address and a number from 1."""
 
     def __init__(self) -> None:
@@ -77,7 +77,7 @@ class StreamPlaces:
         self._streams[address, number] += 1
         return number
 
-    def give_back(self, address: str, number: int) -> None:
+    def release(self, address: str, number: int) -> None:
         """Release the slot of a stream that has ended."""
         self._streams[address, number] -= 1
         assert self._streams[address, number] >= 0, (address, number)
@@ -124,14 +124,14 @@ class Channels:
         for key in [key for key in self._channels if key[0] == address and key[1] != FOR_CALLS]:
             self._retire(self._channels.pop(key)[0])
 
-    def look_again(self) -> None:
+    def recheck_tls(self) -> None:
         """Make the next call check for replaced TLS files, because a node rejected the current ones."""
         self._looked_s = float("-inf")
 
     def renew(self) -> bool:
         """Reload the TLS files now, and return whether they have changed."""
         before = self._stamp
-        self.look_again()
+        self.recheck_tls()
         self._renew()
         return self._stamp != before
 
@@ -164,7 +164,7 @@ class Channels:
     def _renew(self) -> None:
         """Open new channels for new calls if the TLS files were replaced; old channels finish their calls."""
         now_s = time.monotonic()
-        if self._tls is None or now_s - self._looked_s < _LOOK_AGAIN_S:
+        if self._tls is None or now_s - self._looked_s < _RECHECK_S:
             return
         self._looked_s = now_s
         try:
@@ -182,7 +182,7 @@ class Channels:
 
     def _retire(self, channel: grpc.aio.Channel) -> None:
         async def let_go() -> None:
-            await asyncio.sleep(_IN_HAND_S)
+            await asyncio.sleep(_GRACE_S)
             await channel.close(_RETIRING_S)
 
         task = asyncio.ensure_future(let_go())

@@ -27,7 +27,7 @@ from quorumlog.client.connection.link import (
     refusal,
 )
 from quorumlog.client.connection.tls import Tls
-from quorumlog.client.grpc.channels import Channels, OpenChannel, StreamPlaces
+from quorumlog.client.grpc.channels import Channels, OpenChannel, StreamSlots
 from quorumlog.client.grpc.credentials import login_metadata
 from quorumlog.client.grpc.methods import Methods
 from quorumlog.client.grpc.silence_watch import SilenceWatch
@@ -74,7 +74,7 @@ class GrpcLink:
         """Raises UnknownOption if the TLS files cannot be read."""
         self._has_tls = tls is not None
         self._channels = Channels(f"{client_id} quorumlog-python", tls, open_channel)
-        self._places = StreamPlaces()
+        self._slots = StreamSlots()
         self._watch = SilenceWatch(self._channels, self._is_silent)
         self._login = login_metadata(tls)
         self._login_addresses: dict[str, str] = {}  # by client address
@@ -145,13 +145,13 @@ class GrpcLink:
     def _begin(self, target: Target, method_of: Callable[[Methods], Callable[..., Any]]) -> Any:
         """Start a stream or a large call on one of the connections for records."""
         address = self._dialled(target)
-        number = self._places.take(address)
+        number = self._slots.take(address)
         try:
             call = method_of(self._channels.methods(address, number))(metadata=self._metadata(target))
         except BaseException:
-            self._places.give_back(address, number)
+            self._slots.release(address, number)
             raise
-        call.add_done_callback(lambda _: self._places.give_back(address, number))
+        call.add_done_callback(lambda _: self._slots.release(address, number))
         self._watch.add(address, call)
         return call
 
@@ -178,7 +178,7 @@ class GrpcLink:
         if self._has_renewed(translated):
             return lost(address, translated.message)
         if accepted and self._has_tls and isinstance(translated, errors.Unauthenticated):
-            self._channels.look_again()  # it was good when the stream began
+            self._channels.recheck_tls()  # it was good when the stream began
             return lost(address, translated.message)
         return translated
 

@@ -11,7 +11,7 @@ from quorumlog.client.metrics.catalogue import LAG, Metric
 Sample: TypeAlias = tuple[Metric, tuple[str, ...], int]
 
 
-class Gauged(Protocol):
+class GaugeSource(Protocol):
     """A part of a producer or consumer that reports gauges."""
 
     def samples(self) -> Iterator[Sample]:
@@ -19,15 +19,15 @@ class Gauged(Protocol):
 
 
 # Not a WeakSet: another thread cannot copy that while it grows.
-_watched: WeakValueDictionary[int, Gauged] = WeakValueDictionary()
+_watched: WeakValueDictionary[int, GaugeSource] = WeakValueDictionary()
 
 
-def watch(part: Gauged) -> None:
+def watch(part: GaugeSource) -> None:
     """Report a source's gauges until forget() is called or it is garbage-collected."""
     _watched[id(part)] = part
 
 
-def forget(part: Gauged) -> None:
+def forget(part: GaugeSource) -> None:
     """Stop reporting its gauges."""
     _watched.pop(id(part), None)
 

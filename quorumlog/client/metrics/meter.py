@@ -66,7 +66,7 @@ class Meter:
         """Count a failed attempt that will be retried."""
         self._record(catalogue.RETRIES, 1, error.code)
 
-    def held_back(self, throttled_ms: int) -> None:
+    def throttled(self, throttled_ms: int) -> None:
         """Count the time for which a quota throttled the client, and log it occasionally."""
         if not throttled_ms:
             return

@@ -47,14 +47,14 @@ from quorumlog.proto.token import Token
 # correlation id that it was sent with. So retries, ordering and failures have only one implementation.
 
 # Called once: with the record's metadata when it is acknowledged, or with its batch when it is adopted.
-OnLone: TypeAlias = Callable[[RecordMetadata | Batch], None]
+OnFastPath: TypeAlias = Callable[[RecordMetadata | Batch], None]
 
 # Value, key, headers, timestamp, size in the buffer, and when it was accepted.
-LoneRecord: TypeAlias = tuple[bytes | None, bytes | None, Headers, int, int, float]
+FastPathRecord: TypeAlias = tuple[bytes | None, bytes | None, Headers, int, int, float]
 
 # Its stream, the record, its send time and its callback. These are plain tuples, because each record needs
 # one.
-Lone: TypeAlias = tuple[PartitionStream, LoneRecord, float, OnLone]
+FastPath: TypeAlias = tuple[PartitionStream, FastPathRecord, float, OnFastPath]
 
 MAX_REQUESTS = 8  # in flight at once: enough to fill a 1 ms round trip, few enough to repeat after a failure
 REQUEST_BYTES = MIB  # no further batch is added to a request above this size
@@ -134,7 +134,7 @@ class ProducerCore:
     - `in_flight` holds the requests that await a response, oldest first.
     - `_active` holds exactly the streams that have work, least recently served first.
     - `buffered_bytes` is the total size of all unfinished batches and of the fast-path record.
-    - While there is a fast-path record (see Lone), `_active` and `in_flight` are empty. Every method that
+    - While there is a fast-path record (see FastPath), `_active` and `in_flight` are empty. Every method that
       adds, sends or ends a batch first adopts that record into a batch.
     """
 
@@ -158,28 +158,28 @@ class ProducerCore:
     _next_correlation: int = 1
     answered_s: float = float("-inf")  # when the last response came
     _sent_records: int = 0  # in the last request
-    _lone: Lone | None = None
+    _fast_path: FastPath | None = None
     _codec: batch_pb2.Codec = field(init=False)
 
     def __post_init__(self) -> None:
         self._codec = CODECS[self.options.compression_type]
 
     @property
-    def room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether more records may be added. One record of any size always fits an empty buffer."""
         return self.buffered_bytes < self.options.buffer_memory
 
     @property
     def idle(self) -> bool:
         """Whether every record is acknowledged or has failed."""
-        return self._lone is None and not self._active
+        return self._fast_path is None and not self._active
 
     @property
     def has_single_caller(self) -> bool:
         """Whether records seem to arrive one at a time, so that a new one need not wait for others."""
-        return self._sent_records == 1 and not self.in_flight and self._lone is None
+        return self._sent_records == 1 and not self.in_flight and self._fast_path is None
 
-    def hasten(self) -> None:
+    def skip_linger(self) -> None:
         """Make all buffered records ready to send without lingering, because a caller waits for them."""
         self._adopt()
         if self.options.linger_ms:
@@ -193,13 +193,13 @@ class ProducerCore:
 
     def pending(self) -> Iterator[tuple[str, int, int]]:
         """Yield the topic, partition and record count of everything unfinished. Any thread may call this."""
-        if (lone := self._lone) is not None:
-            yield lone[0].topic, lone[0].partition, 1
+        if (fast_path := self._fast_path) is not None:
+            yield fast_path[0].topic, fast_path[0].partition, 1
         for batch in self.batches():
             yield batch.topic, batch.partition, batch.count
 
     def batches(self) -> Iterator[Batch]:
-        """Iterate over the unfinished batches. A fast-path record has no batch until `hasten`."""
+        """Iterate over the unfinished batches. A fast-path record has no batch until `skip_linger`."""
         for stream in list(
             self._active.values()
         ):  # copy in one step: a blocking producer counts from its own thread
@@ -225,7 +225,7 @@ class ProducerCore:
         the record gets its own batch. `size` is its buffered_size(), if the caller has already called
         check_size().
         """
-        if self._lone is not None:
+        if self._fast_path is not None:
             self._adopt()
         size = size or buffered_size(self.check_size(value, key, headers), headers)
         stream = self._active.get((topic, partition)) or self._activate(topic, partition)
@@ -275,7 +275,7 @@ class ProducerCore:
 
     def next_request(self, now_s: float, timeout_ms: int = 0) -> bytes | None:
         """Return the ProduceRequest to send now, if any. It counts as sent."""
-        assert self._lone is None or not self._active
+        assert self._fast_path is None or not self._active
         if now_s < self.not_before_s or len(self.in_flight) >= MAX_REQUESTS:
             return None
         taken: list[Batch] = []
@@ -310,8 +310,14 @@ class ProducerCore:
         self.in_flight.append(request)
         return message
 
-    def lone_request(
-        self, topic: str, partition: int, record: LoneRecord, now_s: float, timeout_ms: int, on_lone: OnLone
+    def fast_path_request(
+        self,
+        topic: str,
+        partition: int,
+        record: FastPathRecord,
+        now_s: float,
+        timeout_ms: int,
+        on_fast_path: OnFastPath,
     ) -> bytes | None:
         """Return the ProduceRequest for a fast-path record, which counts as sent, or None to use add().
 
@@ -323,7 +329,7 @@ class ProducerCore:
         if (identity := stream.identity) is None or stream.next_sequence >= MAX_SEQUENCE:
             return None
         assert stream.idempotent
-        assert not stream.under_way
+        assert not stream.in_flight
         value, key, headers, timestamp_ms, size, _ = record
         try:
             header, body = encode_record(value, key, headers, timestamp_ms, self._codec)
@@ -334,7 +340,7 @@ class ProducerCore:
             request = produce_request(pieces, self._next_correlation, timeout_ms)
         except Exception:  # noqa: BLE001 - it fails again as a batch, which reports it
             return None
-        self._lone = stream, record, now_s, on_lone
+        self._fast_path = stream, record, now_s, on_fast_path
         self.buffered_bytes += size
         return request
 
@@ -344,8 +350,8 @@ class ProducerCore:
 
     def on_response(self, response: service_pb2.ProduceResponse, now_s: float, address: str) -> None:
         """Handle the response to the oldest request. Raises ValueError if it belongs to another."""
-        if self._lone is not None:
-            if self._lone_acknowledged(self._lone, response, now_s):
+        if self._fast_path is not None:
+            if self._fast_path_acknowledged(self._fast_path, response, now_s):
                 return
             self._adopt()
         request = self.in_flight[0] if self.in_flight else None
@@ -470,36 +476,38 @@ class ProducerCore:
             )
         return size
 
-    def _lone_acknowledged(self, lone: Lone, response: service_pb2.ProduceResponse, now_s: float) -> bool:
+    def _fast_path_acknowledged(
+        self, fast_path: FastPath, response: service_pb2.ProduceResponse, now_s: float
+    ) -> bool:
         """Finish the fast-path record if this response acknowledges it. Otherwise return False."""
         results = response.results
         if response.correlation != self._next_correlation or len(results) != 1:
             return False
         if (result := results[0]).HasField("failure"):
             return False
-        stream, record, _, on_lone = lone
+        stream, record, _, on_fast_path = fast_path
         first = _metadata(stream, result, POLICY_NAMES[response.sync_policy])
-        self._lone = None
+        self._fast_path = None
         self.buffered_bytes -= record[4]
         stream.next_sequence += 1
         self._next_correlation += 1
         self.answered_s, self._failures, self.not_before_s = now_s, 0, 0.0
-        on_lone(first)
+        on_fast_path(first)
         return True
 
     def _adopt(self) -> None:
         """Convert any fast-path record into the in-flight batch that next_request() would have sent."""
-        if self._lone is None:
+        if self._fast_path is None:
             return
-        stream, (value, key, headers, timestamp_ms, size, began_s), sent_s, on_lone = self._lone
+        stream, (value, key, headers, timestamp_ms, size, began_s), sent_s, on_fast_path = self._fast_path
         self._activate(stream.topic, stream.partition)  # first: another thread must never find it `idle`
-        self._lone = None
+        self._fast_path = None
         self.buffered_bytes -= size
         self.add(stream.topic, stream.partition, value, key, headers, timestamp_ms, began_s, size=size)
         batch = stream.take()
         self.in_flight.append(Request(self._next_correlation, [batch], sent_s, size))
         self._next_correlation += 1
-        on_lone(batch)
+        on_fast_path(batch)
 
     def _take_from(self, stream: PartitionStream, now_s: float) -> tuple[Batch, Pieces] | None:
         """Return the next batch to send and its bytes, failing any batches that cannot be encoded."""

@@ -193,7 +193,7 @@ async def ended(batch: Batch) -> None:
             batch.waiters.remove(waiter)
 
 
-def tell_when_done(
+def add_delivery_callback(
     on_delivery: OnDelivery, batch: Batch, position: int | None, thread: CallbackThread | None
 ) -> None:
     """Register `on_delivery` for one record of a batch, or for all if `position` is None.

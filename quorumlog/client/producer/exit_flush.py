@@ -44,7 +44,7 @@ class Unclosed(Protocol):
     def _leave(self) -> Coroutine[Any, Any, None]:
         """Flush for a bounded time, then fail the remaining records."""
 
-    def _say_unclosed(self) -> None:
+    def _report_unclosed(self) -> None:
         """Report, once, the undelivered records that no caller has heard of."""
 
 
@@ -63,7 +63,7 @@ def forget(producer: Unclosed) -> None:
     _unclosed.discard(producer)
 
 
-def say(note: str) -> None:
+def print_stderr(note: str) -> None:
     """Write a line to stderr, if there is one."""
     with suppress(OSError, ValueError, AttributeError):  # closed, or none, as under pythonw
         print(f"quorumlog: {note}", file=sys.stderr, flush=True)
@@ -116,4 +116,4 @@ def _can_run(loop: asyncio.AbstractEventLoop | None) -> bool:
 def _at_the_very_end() -> None:
     _flush_all()
     for each in list(_unclosed):
-        each._say_unclosed()
+        each._report_unclosed()

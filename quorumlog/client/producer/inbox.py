@@ -129,7 +129,7 @@ class Inbox:
             return self._thread.call(self._send_on_loop, topic, record)
         try:
             self._entries.extend(entry)
-            self._thread.doorbell.ring(self.drain)
+            self._thread.waker.schedule(self.drain)
         except BaseException:  # as in submit()
             self._thread.call_soon(self.drain)
             raise

@@ -57,7 +57,7 @@ class GivenPartitioner:
             raise UnknownPartition(f"partitioner: expected 0 to {partitions - 1}, got {chosen!r}")
         return number
 
-    def foreseen(self, key: bytes | None, partitions: int) -> int | None:
+    def predict(self, key: bytes | None, partitions: int) -> int | None:
         """Return the partition, which is known before the record is accepted. Raises UnknownPartition."""
         return self.choose(key, partitions)
 
@@ -86,7 +86,7 @@ class StickyPartitioner:
             self.advance()
         return self._current % partitions
 
-    def foreseen(self, key: bytes | None, partitions: int) -> int | None:
+    def predict(self, key: bytes | None, partitions: int) -> int | None:
         """Return the partition of a key, or None without a key, where it depends on the current batch."""
         return None if key is None else partition_of_key(key, partitions)
 
@@ -133,10 +133,10 @@ class PartitionChoice:
         _check_partition(topic, partition, count)
         return partition
 
-    def foreseen(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int | None:
+    def predict(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int | None:
         """Predict a record's partition before it is accepted, or return None. Any thread may call this."""
         if partition is None:
-            return (self._partitioners.get(topic) or self._partitioner(topic)).foreseen(key, count)
+            return (self._partitioners.get(topic) or self._partitioner(topic)).predict(key, count)
         _check_partition(topic, partition, count)
         return partition
 

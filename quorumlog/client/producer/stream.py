@@ -54,8 +54,8 @@ class PartitionStream:
     """The batches for one partition, with their sequence numbers and retry state.
 
     - The window holds at most WINDOW batches, whose sequences are contiguous and ascending.
-    - `under_way` counts the batches that await a response, including those that have expired.
-    - While `draining`, nothing is sent. It ends when `under_way` is 0.
+    - `in_flight` counts the batches that await a response, including those that have expired.
+    - While `draining`, nothing is sent. It ends when `in_flight` is 0.
     - Batches finish in the order in which they were added, as long as none fails.
     """
 
@@ -67,7 +67,7 @@ class PartitionStream:
         self.open: Batch | None = None  # takes more records
         self.closed: deque[Batch] = deque()  # full, never sent
         self.window: deque[Batch] = deque()
-        self.under_way = 0
+        self.in_flight = 0
         self.draining = False
         self.identity: Identity | None = None if idempotent else ANONYMOUS
         self.retired: Identity | None = None  # must not be used again for this partition
@@ -102,7 +102,7 @@ class PartitionStream:
         if self._repair or len(self.window) >= (WINDOW if self.idempotent else 1):
             return False
         # An open batch is sent only when nothing is in flight. This is how records linger.
-        return bool(self.closed) or (self.open is not None and self.under_way == 0)
+        return bool(self.closed) or (self.open is not None and self.in_flight == 0)
 
     @property
     def next_if_open(self) -> Batch | None:
@@ -122,26 +122,26 @@ class PartitionStream:
         assert self.identity is not None
         batch = (self._waiting() if self.window else None) or self._admit()
         batch.state = State.SENT
-        self.under_way += 1
+        self.in_flight += 1
         return batch
 
     def acknowledged(self, batch: Batch, first: RecordMetadata) -> None:
         """Handle a batch's acknowledgement. `first` is the metadata of its first record."""
-        self.under_way -= 1
+        self.in_flight -= 1
         if not batch.done:
             batch.finish(first, None)
         self._settle()
 
     def refused(self, batch: Batch, error: QuorumlogError) -> None:
         """Handle a batch's rejection."""
-        self.under_way -= 1
+        self.in_flight -= 1
         if not batch.done:
             self._refused(batch, error)
         self._settle()
 
     def lost(self, batch: Batch) -> None:
         """Handle a batch whose response will never arrive."""
-        self.under_way -= 1
+        self.in_flight -= 1
         if not batch.done:
             self._lost(batch, errors.OutcomeUnknown("the connection was lost before a response arrived"))
         self._settle()
@@ -257,7 +257,7 @@ class PartitionStream:
     def _settle(self) -> None:
         while self.window and self.window[0].done:
             self.window.popleft()
-        if self.under_way > 0:
+        if self.in_flight > 0:
             return
         self.draining = False
         if self._repair and not any(self._before_hole(batch) for batch in self.window):

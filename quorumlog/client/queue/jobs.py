@@ -20,7 +20,7 @@ from quorumlog.client.consumer.deserializers import Deserialized, Deserializers
 from quorumlog.client.consumer.group.stream import MemberStream
 from quorumlog.client.queue.job import AsyncJob, CallSoon
 from quorumlog.client.queue.outcomes import Failed, JobPlace, Outcomes
-from quorumlog.client.queue.reading import JobReader, as_sent, is_too_late
+from quorumlog.client.queue.reading import JobReader, as_sent, is_expired
 from quorumlog.proto import service_pb2
 
 log = logging.getLogger("quorumlog.client")
@@ -52,7 +52,7 @@ class _Held:
 
 
 class QueueJobs:
-    """Holds and prefetches the jobs assigned to this consumer. See also Holdings.
+    """Holds and prefetches the jobs assigned to this consumer. See also MemberAssignment.
 
     It requests as many records as the user is processing, and more while the user has to wait for them. Their
     contents are fetched only while there is buffer space.
@@ -71,7 +71,7 @@ class QueueJobs:
         stream: MemberStream,
     ) -> None:
         """`least` is the minimum prefetch window. `wake` is called when a job may be ready."""
-        self.outcomes = Outcomes(stream.say, connection.options.request_timeout_ms / 1000)
+        self.outcomes = Outcomes(stream.send, connection.options.request_timeout_ms / 1000)
         self._reader = JobReader(connection)
         self._tracing = connection.tracing
         self._deserializers = deserializers
@@ -83,7 +83,7 @@ class QueueJobs:
         self._ready: deque[_AnyJob] = deque()
         self._ready_bytes = 0
         self._acknowledged: deque[_AnyJob] = deque()  # in other threads; the loop has yet to take them
-        self._room = asyncio.Event()  # set when the user has freed space in `_ready`
+        self._has_space = asyncio.Event()  # set when the user has freed space in `_ready`
         self._fetches = asyncio.Semaphore(_FETCHES_MAX)
         self.timeout_s = float("inf")  # see Jobs
         self._settled = 0  # since the window was changed
@@ -104,7 +104,7 @@ class QueueJobs:
         with suppress(QuorumlogError):  # the next stream begins with it
             if not self.is_prepared:
                 self._asked = self._window
-                await self._stream.say(pb.MemberMessage(want=pb.MemberWant(records=self._window)))
+                await self._stream.send(pb.MemberMessage(want=pb.MemberWant(records=self._window)))
             held = self._held_of(self._ready[0]) if self._ready else None
             if held is not None and time.monotonic() - held.since_s > min(_STALE_S, self.timeout_s / 10):
                 await self._extend(self._not_taken)
@@ -126,11 +126,11 @@ class QueueJobs:
                 break
             self._ready_bytes -= job._memory_bytes
             if self._ready_bytes < _READY_BYTES:
-                self._room.set()
+                self._has_space.set()
             held = self._held_of(job)
             if held is None or held.is_taken or held.attempt != job.attempt:
                 continue  # it was revoked or redelivered meanwhile
-            if is_too_late(job.record, held.topic, self._cluster_time_ms()):
+            if is_expired(job.record, held.topic, self._cluster_time_ms()):
                 self._give_up(job._place, job.record.offset, Failed(job.attempt, None, "", expired=True))
             else:
                 held.is_taken = True
@@ -156,7 +156,7 @@ class QueueJobs:
             or held.is_suspect
             or not self._least <= self._window == self._asked
             or now_s - held.came_s > min(_STALE_S, self.timeout_s / 10)
-            or is_too_late(job.record, held.topic, self._cluster_time_ms())
+            or is_expired(job.record, held.topic, self._cluster_time_ms())
         ):
             return None
         is_next = self._ready and self._ready[0] is job and self._ready_bytes < _READY_BYTES
@@ -194,7 +194,7 @@ class QueueJobs:
                 if self._tracing is None
                 else self._tracing.settling(_named(failed), [job.topic], self._stream.group)
             ):
-                return await self.outcomes.tell(job._place, job.record.offset, failed)
+                return await self.outcomes.report(job._place, job.record.offset, failed)
         finally:
             held = self._held_of(job)
             if failed is None or (held is not None and held.attempt == job.attempt):
@@ -227,7 +227,7 @@ class QueueJobs:
             reason = f"the handler timed out after {self.timeout_s:g} s"
             self._give_up(job._place, job.record.offset, Failed(job.attempt, None, reason))
 
-    async def wind_down(self) -> None:
+    async def drain(self) -> None:
         """Stop prefetching, and return the jobs that the user has not taken."""
         self._least = self._window = 0
         await self.prepare()
@@ -246,7 +246,7 @@ class QueueJobs:
             if key in self._held:
                 self._held[key].since_s = time.monotonic()
         with suppress(errors.Unavailable):
-            await self._stream.say(pb.MemberMessage(extend=self._ranges(keys)))
+            await self._stream.send(pb.MemberMessage(extend=self._ranges(keys)))
 
     @property
     def with_user(self) -> list[_Key]:
@@ -264,12 +264,12 @@ class QueueJobs:
 
     # For the membership.
 
-    def say_held(self, join: service_pb2.MemberJoin) -> None:
+    def fill_join(self, join: service_pb2.MemberJoin) -> None:
         join.want = self._asked = self._window
         join.announces = True
         join.jobs.extend(self._ranges(self._held).ranges)
 
-    async def follow(
+    async def on_message(
         self, message: service_pb2.GroupMessage, begin: Callable[[Coroutine[Any, Any, None]], object]
     ) -> None:
         kind = message.WhichOneof("message")
@@ -293,7 +293,7 @@ class QueueJobs:
         elif kind == "settled":
             self.outcomes.answered(message.settled)
 
-    async def beat(self) -> None:
+    async def heartbeat(self) -> None:
         """Return jobs that have waited too long, so that one slow job does not block others."""
         self._collect()  # if an interrupted thread did not wake the loop
         late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
@@ -306,7 +306,7 @@ class QueueJobs:
     def disconnected(self) -> None:
         self.outcomes.disconnected()
 
-    async def say_last(self, leave: service_pb2.MemberLeave) -> None:
+    async def prepare_leave(self, leave: service_pb2.MemberLeave) -> None:
         """Flush the outcomes and leave. Unsettled jobs are redelivered without counting as failed."""
         self._collect()
         await self.outcomes.flush()
@@ -315,7 +315,7 @@ class QueueJobs:
         """Stop delivering jobs. Outcomes of jobs that the user has taken are still reported."""
         self._ready.clear()
         self._ready_bytes = 0
-        self._room.set()
+        self._has_space.set()
 
     async def lose(self) -> None:
         self._held.clear()
@@ -375,8 +375,8 @@ class QueueJobs:
     ) -> int:
         """Wait for buffer space, then read or fetch the batch at an offset. Return the next offset."""
         while self._ready_bytes >= _READY_BYTES:
-            self._room.clear()
-            await self._room.wait()
+            self._has_space.clear()
+            await self._has_space.wait()
         if (place, offset) not in self._held:
             return offset
         if (following := await self._read(place, given, offset)) is not None:
@@ -410,7 +410,7 @@ class QueueJobs:
                 return await off_loop(self._deserializers.results_in_thread, records)
         finally:
             self._ready_bytes -= size
-            self._room.set()
+            self._has_space.set()
 
     def _skip(self, place: JobPlace, offsets: Iterable[int]) -> None:
         """Acknowledge jobs whose records were deleted after the leader assigned them."""
@@ -447,7 +447,7 @@ class QueueJobs:
         for key in returned:
             del self._held[key]
         with suppress(QuorumlogError):  # the next stream says that it does not have them
-            await self._stream.say(pb.MemberMessage(give_back=ranges))
+            await self._stream.send(pb.MemberMessage(give_back=ranges))
 
     def _lose(self, ranges: Iterable[service_pb2.JobRange]) -> None:
         """Drop jobs that the leader has reassigned, except those in progress, which may still complete."""

@@ -102,7 +102,7 @@ async def apply_settings(connection: Connection, options: QueueOptions) -> bool:
         change.dead_letters = options.dead_letters
     if change.settings != group.settings or change.dead_letters:
         with suppress(errors.PermissionDenied):  # this needs the admin role
-            connection.saw((await connection.call(change, write=True)).token)
+            connection.observe_token((await connection.call(change, write=True)).token)
             group.settings.CopyFrom(change.settings)
             group.dead_letters = change.dead_letters or group.dead_letters
     _warn_of_differences(options, group)

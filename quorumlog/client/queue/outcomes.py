@@ -79,11 +79,11 @@ class Outcomes:
     """Reports job outcomes to the leader of a queue, in batches."""
 
     def __init__(
-        self, say: Callable[[service_pb2.MemberMessage], Awaitable[None]], patience_s: float
+        self, send: Callable[[service_pb2.MemberMessage], Awaitable[None]], timeout_s: float
     ) -> None:
-        """`say` sends a message, or raises Unavailable. After `patience_s`, an outcome counts as unknown."""
-        self._say = say
-        self._patience_s = patience_s
+        """`send` sends a message, or raises Unavailable. After `timeout_s`, an outcome counts as unknown."""
+        self._send_message = send
+        self._timeout_s = timeout_s
         self._is_over = False
         self._gathered: _Message | None = None
         self._sent: _Message | None = None  # its answer is awaited
@@ -91,7 +91,7 @@ class Outcomes:
         self._number = 0
         self._task: asyncio.Task[None] | None = None
 
-    async def tell(self, place: JobPlace, offset: int, failed: Failed | None = None) -> bool:
+    async def report(self, place: JobPlace, offset: int, failed: Failed | None = None) -> bool:
         """Report an outcome and wait for its commit. Raises OutcomeUnknown.
 
         Returns False if the queue's offsets were reset, in which case the job is redelivered.
@@ -189,14 +189,14 @@ class Outcomes:
             self._number += 1
             self._heard = asyncio.get_running_loop().create_future()
             try:
-                await self._say(message.to_wire(self._number))
+                await self._send_message(message.to_wire(self._number))
                 answer = await self._heard
                 if answer.HasField("failure"):
                     failure = answer.failure
                     raise refusal(failure.reason, failure.message, failure.metadata)
             except QuorumlogError as error:
                 if error.retriable or error.outcome_unknown:
-                    if time.monotonic() > message.since_s + self._patience_s:
+                    if time.monotonic() > message.since_s + self._timeout_s:
                         _leave_unknown(message, str(error))
                         return
                     await asyncio.sleep(_AGAIN_S)

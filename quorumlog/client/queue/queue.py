@@ -119,7 +119,7 @@ class AsyncQueue(Surface, Generic[K, V]):
             return None
         if not (self._connection.is_usable and membership.is_valid):
             return None
-        membership.asked()
+        membership.polled()
         return membership.holdings.take_from_thread()
 
     async def _next_job(self) -> AsyncJob[K, V] | None:
@@ -199,7 +199,7 @@ class AsyncQueue(Surface, Generic[K, V]):
         if not await self._workers.stop():
             return
         if self._is_in_block and self._membership is not None and self._membership.holdings.with_user:
-            await self._membership.holdings.wind_down()
+            await self._membership.holdings.drain()
         else:
             await self._end()
 

@@ -146,7 +146,7 @@ def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
     return record._replace(topic=sent_to, headers=headers)
 
 
-def is_too_late(record: Record[Any, Any], stored_in: str, now_ms: int) -> bool:
+def is_expired(record: Record[Any, Any], stored_in: str, now_ms: int) -> bool:
     """Return whether a job has expired at `now_ms`, in cluster time. `stored_in` is its actual topic.
 
     A delayed job's deadline is in cluster time. Any other job's is by the sender's clock, like its timestamp,

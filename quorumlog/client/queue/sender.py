@@ -53,7 +53,7 @@ class JobSender:
         pairs = header_pairs(headers) if headers else ()
         if expires is not None:
             until_ms = delay_ms + duration_ms("expires", expires)
-            until_ms += await self._cluster_time_ms() if delay_ms else now_ms  # see is_too_late()
+            until_ms += await self._cluster_time_ms() if delay_ms else now_ms  # see is_expired()
             pairs = (*pairs, (EXPIRES_HEADER, b"%d" % until_ms))
         producer = self._producer()
         if not delay_ms:
@@ -94,7 +94,7 @@ class JobSender:
             group=self._options.group, settings=join.settings, dead_letters=join.dead_letters
         )
         response = await self._connection.call(request, write=True)
-        self._connection.saw(response.token)
+        self._connection.observe_token(response.token)
         self._clock_read_ms = time.time_ns() // 1_000_000
         self._clock_offset_ms = (response.time_ms or self._clock_read_ms) - time.monotonic() * 1000
         if response.topic != self._later:

@@ -29,7 +29,7 @@ DELIVERY_TIMEOUT_MS: Final = 120_000
 class _Group:
     """Rows that go in one transaction."""
 
-    landed: asyncio.Future[TransactionResult]
+    committed: asyncio.Future[TransactionResult]
     content: Content = field(default_factory=Content)
     count: int = 0
     mark: int = 0
@@ -110,7 +110,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
 
     async def _send(self, row: Content, mark: int) -> RecordMetadata:
         group, position = await self._accept(row, mark)
-        return (await asyncio.shield(group.landed)).records[position]
+        return (await asyncio.shield(group.committed)).records[position]
 
     async def submit(
         self,
@@ -199,7 +199,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
                 if not isinstance(error, QuorumlogError):
                     raise
                 return
-            group.landed.set_result(result)
+            group.committed.set_result(result)
 
     async def _commit(self, group: _Group) -> TransactionResult:
         """Send a group, retrying until its outcome is known."""
@@ -230,9 +230,9 @@ class AsyncOutbox(Surface, Generic[K, V]):
         failure = error if isinstance(error, QuorumlogError) else errors.ClientClosed("the outbox was closed")
         self._failure = failure
         for lost in (group, self._gathering):
-            if lost is not None and not lost.landed.done():
-                lost.landed.set_exception(failure)
-                lost.landed.exception()  # flush() raises it, if no caller awaits it
+            if lost is not None and not lost.committed.done():
+                lost.committed.set_exception(failure)
+                lost.committed.exception()  # flush() raises it, if no caller awaits it
         self._gathering = None
         self._taken.set()
 

@@ -17,7 +17,7 @@ from quorumlog.client.consumer.group.partitions import MemberPartitions
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit, resolved_result
 from quorumlog.client.transaction.content import Content
-from quorumlog.client.transaction.transactor import Attempt, Forgotten, Transactor
+from quorumlog.client.transaction.transactor import Attempt, OutcomeExpired, Transactor
 from quorumlog.proto import service_pb2
 
 
@@ -32,7 +32,7 @@ class TransactorPool:
         """Return a free transactor, creating one if necessary."""
         return self._idle.pop() if self._idle else Transactor(self._connection)
 
-    def give_back(self, transactor: Transactor) -> None:
+    def release(self, transactor: Transactor) -> None:
         """Return a transactor to the pool. Its last transaction must have a known outcome."""
         assert transactor.pending is None, "its outcome may still be asked for"
         self._idle.append(transactor)
@@ -66,7 +66,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
         self._is_over = False
         self._unresolved: tuple[Transactor, Attempt] | None = None
         self._is_applied: bool | None = None
-        self._forgotten: Forgotten | None = None
+        self._forgotten: OutcomeExpired | None = None
         self._jobs: list[AsyncJob[Any, Any]] = []  # queue jobs that the transaction acknowledges
         self._consumed: MemberPartitions | None = None  # whose offsets are committed with the records
         # None commits everything that it has delivered.
@@ -193,14 +193,14 @@ class AsyncTransaction(Surface, Generic[K, V]):
             transactor, attempt = self._unresolved
             try:
                 await transactor.open(self._connection.deadline(self._timeout_ms))
-            except Forgotten as error:
+            except OutcomeExpired as error:
                 self._forgotten, self._unresolved = error, None
-                self._pool.give_back(transactor)
+                self._pool.release(transactor)
                 raise
             self._is_applied, self._unresolved = attempt.applied, None
             if attempt.applied:
                 self._result = resolved_result(self._content, attempt)
-            self._pool.give_back(transactor)
+            self._pool.release(transactor)
             self._tell_consumer()
         return bool(self._is_applied)
 
@@ -240,7 +240,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
             self._is_applied = True
             for job in self._jobs:
                 job._done()
-        except Forgotten as error:
+        except OutcomeExpired as error:
             self._forgotten = error
             raise
         finally:
@@ -248,14 +248,14 @@ class AsyncTransaction(Surface, Generic[K, V]):
                 self._unresolved = transactor, transactor.pending
             else:
                 self._is_applied = self._is_applied is True
-                self._pool.give_back(transactor)
+                self._pool.release(transactor)
 
     def _tell_consumer(self) -> None:
         """Tell the group consumer whether the transaction committed, failed or has an unknown outcome."""
         if self._consumed is None:
             return
         if self._is_applied:
-            self._consumed.landed(self._content.commit)
+            self._consumed.on_committed(self._content.commit)
         else:
             is_unknown = self._unresolved is not None or self._forgotten is not None
             self._consumed.failed(self.outcome if is_unknown else None)

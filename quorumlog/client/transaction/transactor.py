@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 MAX_SEQUENCE = 2**32 - 1
 
 
-class Forgotten(errors.OutcomeUnknown):
+class OutcomeExpired(errors.OutcomeUnknown):
     """The cluster no longer knows the transaction, so its outcome can never be determined."""
 
 
@@ -141,13 +141,13 @@ class Transactor:
             pending, self.pending, self._producer_id = self.pending, None, 0
             if pending is not None:
                 problem = "the transaction's producer has expired on the cluster, so the outcome is unknown"
-                raise Forgotten(problem, attempts=error.attempts) from error
+                raise OutcomeExpired(problem, attempts=error.attempts) from error
             if self.name:
                 raise
             return await self._open(deadline)
         self._producer_id, self.mark = response.producer_id, response.mark
         self._identity = _Identity(response.producer_id, response.epoch)
-        self._connection.saw(response.last_token)  # the caller learns of that transaction now
+        self._connection.observe_token(response.last_token)  # the caller learns of that transaction now
         if self.pending is not None:
             last = response.last_epoch, response.last_number
             self.pending.applied = last == (self.pending.epoch, self.pending.number)
@@ -206,7 +206,7 @@ class Transactor:
         identity.next_number += 1
         identity.sequences = following
         self.mark = max(self.mark, mark)
-        self._connection.saw(response.token)
+        self._connection.observe_token(response.token)
         assert isinstance(response, service_pb2.TransactResponse)
         return response
 

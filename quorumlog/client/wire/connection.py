@@ -64,13 +64,13 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self.greet(self._hello)
+        self.send_hello(self._hello)
 
-    def greet(self, hello: bytes) -> None:
+    def send_hello(self, hello: bytes) -> None:
         """Send the HELLO frame, which names this client and the expected cluster."""
         self.send(Kind.HELLO, 0, hello)
 
-    async def welcomed(self) -> None:
+    async def wait_for_hello(self) -> None:
         """Wait for the node's HELLO. Raises ConnectionError."""
         await self._welcome
 
@@ -134,7 +134,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
                 answered.set_result(payload)
         elif kind == Kind.ROOM:
             if (stream := self._streams.get(number)) is not None:
-                stream.stream.granted(*ROOM.unpack(payload))
+                stream.stream.on_window_update(*ROOM.unpack(payload))
         elif kind == Kind.REFUSED:
             self._refused(number, payload)
         elif kind == Kind.ACCEPTED:
@@ -276,7 +276,7 @@ class ClientStream(ProduceStream):
     async def write(self, request: bytes) -> bool:
         try:
             if not self.stream.is_free:  # put() has filled it
-                await self.stream.has_room()
+                await self.stream.wait_writable()
             await self.stream.write(request)
         except StreamEnded:
             return False

@@ -57,7 +57,7 @@ class WireLink:
         self._slow.expect_cluster(name, cluster_id)
         self._cluster = (name or "", cluster_id)
         for address, connection in self._connections.items():
-            connection.greet(self._hello(address))
+            connection.send_hello(self._hello(address))
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         path, decode = CALLS[request.DESCRIPTOR.full_name]
@@ -181,7 +181,7 @@ class WireLink:
                     int(port),
                     ssl=_context(self._tls) if self._tls is not None else None,
                 )
-                await connection.welcomed()
+                await connection.wait_for_hello()
             self._connections[address] = connection
         except (OSError, ssl.SSLError, TimeoutError, errors.UnknownOption) as error:
             log.debug("%s: cannot connect to the fast wire at %s: %s", address, wire, error)
@@ -228,10 +228,10 @@ class WireLink:
             chosen: ProduceStream = fast(connection) if connection is not None else slow()
             return chosen
 
-        return LateStream(target.address, choose())
+        return LazyStream(target.address, choose())
 
 
-class LateStream(ProduceStream):
+class LazyStream(ProduceStream):
     """A ResponseStream and ProduceStream that chooses its transport on first use."""
 
     def __init__(self, address: str, choosing: Coroutine[None, None, ProduceStream]) -> None:

@@ -12,12 +12,12 @@ from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.terminal.output import (
-    local,
+    format_time,
     print_info,
     print_result,
     print_structured,
     print_table,
-    readable,
+    to_local_time,
 )
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ async def _delete(options: Options) -> int:
 
 
 def _time(time_ms: int) -> str:
-    return readable(local(dt.datetime.fromtimestamp(time_ms / 1000, dt.UTC)))
+    return format_time(to_local_time(dt.datetime.fromtimestamp(time_ms / 1000, dt.UTC)))
 
 
 def _new_password(options: Options) -> str:

@@ -19,7 +19,7 @@ from quorumlog.client.base.records import Record, RecordBatch
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.templates import Field, Part, parse_template
 from quorumlog.command.terminal.blocking_output import has_hung_up
-from quorumlog.command.terminal.output import local, readable, visible, visible_json
+from quorumlog.command.terminal.output import format_time, to_local_time, visible, visible_json
 
 LETTERS = {
     "t": "topic",
@@ -56,7 +56,7 @@ _GETTERS: dict[str, _Getter] = {
     "K": lambda record: _length(record.key),
     "V": lambda record: _length(record.value),
     "T": lambda record: b"%d" % record.timestamp_ms,
-    "d": lambda record: readable(local(record.datetime)).encode(),
+    "d": lambda record: format_time(to_local_time(record.datetime)).encode(),
     "h": lambda record: b",".join(b"%b=%b" % (name.encode(), value) for name, value in record.headers),
     "H": lambda record: b"%d" % len(record.headers),
 }
@@ -99,7 +99,7 @@ def _getter(field: Field, getters: dict[str, _Getter]) -> _Getter:
         return getters[_SAME.get(field.letter, field.letter)]
     if field.letter == "d":
         pattern = b"".join(part for part in field.inner if isinstance(part, bytes)).decode()
-        return lambda record: local(record.datetime).strftime(pattern).encode()
+        return lambda record: to_local_time(record.datetime).strftime(pattern).encode()
     pieces = _compile(field.inner, _HEADER_GETTERS)
     return lambda record: b"".join(
         piece if isinstance(piece, bytes) else piece(header) for header in record.headers for piece in pieces
@@ -191,7 +191,10 @@ def _show_pretty(records: Sequence[Record]) -> int:
 
 def pretty(record: Record) -> str:
     """Format a record for reading: position, time, key and headers on a line, then the value."""
-    parts = [f"{record.topic}/{record.partition} offset {record.offset}", readable(local(record.datetime))]
+    parts = [
+        f"{record.topic}/{record.partition} offset {record.offset}",
+        format_time(to_local_time(record.datetime)),
+    ]
     parts += [f"key {_text(record.key)}"] if record.key is not None else []
     parts += [f"{name}: {_text(content)}" for name, content in record.headers]
     value = "null" if record.value is None else _text(record.value)
@@ -224,7 +227,7 @@ def _record(record: Record, value: dict[str, Any]) -> dict[str, Any]:
         "topic": record.topic,
         "partition": record.partition,
         "offset": record.offset,
-        "timestamp": readable(record.datetime),
+        "timestamp": format_time(record.datetime),
         "timestamp_ms": record.timestamp_ms,
         "append_time_ms": record.append_time_ms,
         **_bytes("key", record.key),

@@ -14,13 +14,13 @@ from quorumlog.command.shell.completions import complete_files, complete_groups,
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.terminal.output import (
-    local,
+    format_time,
     pluralize,
     print_info,
     print_result,
     print_structured,
     print_table,
-    readable,
+    to_local_time,
 )
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition,
         return {place: offset for place, offset in offsets.items() if place.topic in topics}
     where = parse_place(options.to, "--to")
     if isinstance(where, dt.datetime):
-        print_info(f"{options.to} is {readable(local(where))}")
+        print_info(f"{options.to} is {format_time(to_local_time(where))}")
     return await client.group_offsets_at(options.group, where, topics=options.topics or None)
 
 

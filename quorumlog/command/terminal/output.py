@@ -246,12 +246,12 @@ def _made_visible(record: logging.LogRecord) -> bool:
     return True
 
 
-def readable(time: dt.datetime) -> str:
+def format_time(time: dt.datetime) -> str:
     """Return 2025-01-31T12:00:00.123+00:00, in the time's own zone."""
     return time.isoformat(timespec="milliseconds")
 
 
-def local(time: dt.datetime) -> dt.datetime:
+def to_local_time(time: dt.datetime) -> dt.datetime:
     """Convert a time to the zone of this machine; keep it if the result is outside the years 1 to 9999."""
     try:
         return time.astimezone()

@@ -20,13 +20,13 @@ from quorumlog.command.terminal.output import (
     exact_duration,
     exact_size,
     format_size,
-    local,
+    format_time,
     pluralize,
     print_info,
     print_result,
     print_stderr,
     print_structured,
-    readable,
+    to_local_time,
 )
 
 if TYPE_CHECKING:
@@ -239,7 +239,7 @@ async def _preview(before: Bound, options: Options) -> int:
         )
         for each in chosen
     )
-    shown = readable(local(before)) if isinstance(before, dt.datetime) else options.before
+    shown = format_time(to_local_time(before)) if isinstance(before, dt.datetime) else options.before
     total = pluralize(sum(each.records for each in chosen), "record")
     is_relative = isinstance(before, int) and before < 0
     kept = f"keeping the last {shown[1:]} per partition" if is_relative else f"before {shown}"

@@ -27,7 +27,7 @@ from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.delays import PARTITIONS, lane_of, stay_ms, topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.errors import Corrupt, NotHere
+from quorumlog.storage.errors import Corrupt, NotReplicated
 from quorumlog.storage.offset_index import BatchRow
 
 logger = logging.getLogger(__name__)
@@ -58,7 +58,7 @@ class Lanes:
         for lane in range(1, PARTITIONS):
             try:
                 self._check_lane(dispatcher, topic, lane)
-            except (Corrupt, NotHere) as error:
+            except (Corrupt, NotReplicated) as error:
                 logger.warning("%s/%d: cannot read delayed jobs: %s", topic.name, lane, error)
 
     def _check_lane(self, dispatcher: Dispatcher, topic: Topic, lane: int) -> None:

@@ -32,7 +32,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
-from quorumlog.storage.errors import KeyMissing, NotHere, StorageError
+from quorumlog.storage.errors import KeyMissing, NotReplicated, StorageError
 
 logger = logging.getLogger("quorumlog.node.service.group.queue.keeper")  # stable in log output
 
@@ -384,7 +384,7 @@ class QueueManager:
         """Run work and ignore its failure, because the next check retries it."""
         try:
             await work
-        except (Refusal, RaftError, NotHere) as error:
+        except (Refusal, RaftError, NotReplicated) as error:
             logger.debug("queue: %s", error)
         except KeyMissing as error:
             logger.warning("cannot record the outcome of a job yet: %s", error)

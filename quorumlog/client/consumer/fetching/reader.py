@@ -69,7 +69,7 @@ class Admission:
 
     def buffer_changed(self) -> None:
         """Wake the readers that wait for buffer space, if there is some."""
-        if self._core.has_room:
+        if self._core.has_capacity:
             self._freed.set()
 
     @asynccontextmanager
@@ -89,17 +89,17 @@ class Admission:
     def admits(self, response: service_pb2.FetchResponse) -> bool:
         """Note the size of a response, and return whether there is buffer space for it."""
         self._expected = max(size_of(response), self._expected // 2)
-        return self._core.has_room
+        return self._core.has_capacity
 
     async def hold_stream(self) -> bool:
         """Wait for buffer space. Return False if that takes too long, and the stream must be closed."""
         try:
             async with asyncio.timeout(HOLD_STREAM_S):
-                while self.streams_backlog and not self._core.has_room:
+                while self.streams_backlog and not self._core.has_capacity:
                     await self._wait()
         except TimeoutError:
             return False
-        return self._core.has_room
+        return self._core.has_capacity
 
     async def _wait(self) -> None:
         self._freed.clear()
@@ -244,7 +244,7 @@ class Reader:
                 if not is_confirmed and not await stream.accepted():
                     await stream.read()  # raises why it was refused
                     raise lost(target.address, "the node closed the stream")
-        self._connection.good(target)
+        self._connection.record_success(target)
         return stream, target
 
     async def _take_in(self, stream: ResponseStream, cursor: Cursor, target: Target) -> None:
@@ -255,7 +255,7 @@ class Reader:
             response = await stream.read()
             if response is None:
                 raise lost(target.address, "the node closed the stream")
-            self._connection.good(target)
+            self._connection.record_success(target)
             if not admission.admits(response) and not await admission.hold_stream():
                 self._is_at_tail = False
                 return  # the response is requested again when there is buffer space
@@ -265,13 +265,13 @@ class Reader:
         """Buffer a response in the loop iteration in which it arrives. Return False if the buffer is full."""
         if not self._fetching.admission.admits(response):
             return False
-        self._connection.good(target)
+        self._connection.record_success(target)
         self._arrived(cursor, response)
         return True
 
     def _arrived(self, cursor: Cursor, response: service_pb2.FetchResponse) -> None:
         first_release.add_token(response)
-        self._connection.saw(response.token)
+        self._connection.observe_token(response.token)
         self._fetching.arrived(cursor, response)
 
     # Backwards, and the backlog of many partitions: one request for each response.
@@ -289,8 +289,8 @@ class Reader:
         )
         async with self._turn(is_fetch=True) as deadline:
             response = await self._fetching.replicas.read(partial(self._fetched, request), deadline)
-            has_room = self._fetching.admission.admits(response)
-            if has_room and (is_reverse or request.offset < response.high_watermark):
+            has_capacity = self._fetching.admission.admits(response)
+            if has_capacity and (is_reverse or request.offset < response.high_watermark):
                 self._fetching.arrived(cursor, response)
         self._is_at_tail = cursor.fetched >= response.high_watermark
 
@@ -307,10 +307,10 @@ class Reader:
         except TimeoutError:
             cause = "request timed out"
             error = errors.Timeout(cause, attempts=[Attempt(target.address, cause)])
-            self._connection.bad(target, error)
+            self._connection.record_failure(target, error)
             raise error from None
         except QuorumlogError as error:
-            self._connection.bad(target, error)
+            self._connection.record_failure(target, error)
             raise
 
 

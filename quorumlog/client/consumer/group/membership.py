@@ -42,27 +42,27 @@ _READ_S: Final = 0.002  # for the event loop to read what has arrived while it w
 _TICKS: Final = 10  # within a lease, to notice a blocked event loop
 
 
-class Holdings(Protocol):
+class MemberAssignment(Protocol):
     """What the leader has assigned to a member: partitions, or the jobs of a queue."""
 
     def __bool__(self) -> bool:
         """Return whether anything is assigned."""
 
-    def say_held(self, join: service_pb2.MemberJoin) -> None:
+    def fill_join(self, join: service_pb2.MemberJoin) -> None:
         """Add the current assignment to a join request."""
 
-    async def follow(
+    async def on_message(
         self, message: service_pb2.GroupMessage, begin: Callable[[Coroutine[Any, Any, None]], object]
     ) -> None:
         """Handle a message from the leader. `begin` starts a task for work that may take long."""
 
-    async def beat(self) -> None:
+    async def heartbeat(self) -> None:
         """Do the periodic work at each heartbeat. Raises QuorumlogError."""
 
     def disconnected(self) -> None:
         """Handle the end of a stream that will be reopened."""
 
-    async def say_last(self, leave: service_pb2.MemberLeave) -> None:
+    async def prepare_leave(self, leave: service_pb2.MemberLeave) -> None:
         """Send the final commits or outcomes before the member leaves. Raises QuorumlogError."""
 
     def stop(self) -> Any:
@@ -75,7 +75,7 @@ class Holdings(Protocol):
         """Handle the end of the membership. No further stream will be opened."""
 
 
-H = TypeVar("H", bound=Holdings)
+H = TypeVar("H", bound=MemberAssignment)
 
 
 class Membership(Generic[H]):
@@ -120,13 +120,13 @@ class Membership(Generic[H]):
             await self._subscription.check()
             self._staying = self._begin(self._stay())
             self._begin(self._tick())
-            self._begin(self._beat())
+            self._begin(self._heartbeat())
             self._begin(self._follow_news())
             self._begin(self._look_for_topics())
             async with asyncio.timeout(self._connection.options.request_timeout_ms / 1000):
                 await self._stream.welcome.wait()
             self.check()
-            self.asked()
+            self.polled()
         except TimeoutError:
             self._give_up()
             raise errors.Timeout(f"group {self._options.group}: timed out joining the group") from None
@@ -157,7 +157,7 @@ class Membership(Generic[H]):
             raise self._failure
         if self.holdings and time.monotonic() > self._stream.alive_s + self._lease_s:
             self._warn_of_lost_lease(self._own_fault(self._stream.alive_s) or "the leader is not responding")
-            self._stream.break_off()  # the next stream reports an empty assignment
+            self._stream.abort()  # the next stream reports an empty assignment
             self.holdings.stop()
             self._begin(self.holdings.lose())
 
@@ -171,7 +171,7 @@ class Membership(Generic[H]):
                 await asyncio.sleep(2 * _READ_S)
             self._turned_s = time.monotonic()
 
-    def asked(self) -> None:
+    def polled(self) -> None:
         """Record that the application has polled for records."""
         self._asked_s = time.monotonic()
 
@@ -183,7 +183,7 @@ class Membership(Generic[H]):
             yield
         finally:
             self._is_waiting = False
-            self.asked()
+            self.polled()
 
     async def close(self) -> None:
         """Commit the processed records, release the assignment and leave.
@@ -211,8 +211,8 @@ class Membership(Generic[H]):
         if not self._stream.is_open:
             return
         leave = pb.MemberLeave(keep=bool(self._options.instance_id))
-        await self.holdings.say_last(leave)
-        await self._stream.say(pb.MemberMessage(leave=leave))
+        await self.holdings.prepare_leave(leave)
+        await self._stream.send(pb.MemberMessage(leave=leave))
         assert self._staying is not None, "who has a stream has started"
         await asyncio.wait([self._staying])  # the leader ends the stream
 
@@ -285,10 +285,10 @@ class Membership(Generic[H]):
             lease_ms=options.session_timeout_ms,
         )
         join.MergeFrom(self._join_as)
-        self.holdings.say_held(join)
+        self.holdings.fill_join(join)
         return join
 
-    async def _beat(self) -> None:
+    async def _heartbeat(self) -> None:
         """Send heartbeats, commit the processed records, and detect a leader that stops responding."""
         beat_s = committed_s = time.monotonic()
         interval_s = self._options.commit_interval_ms / 1000
@@ -302,13 +302,13 @@ class Membership(Generic[H]):
                     beat_s, before, progress = now_s, progress, self.progress()
                     if progress != before:
                         self._asked_s = now_s
-                    await self._stream.beat(0.0 if self._is_waiting else now_s - self._asked_s)
+                    await self._stream.heartbeat(0.0 if self._is_waiting else now_s - self._asked_s)
                 if now_s > next_s + LATE_S:  # the answer that renews the lease may be unread
                     await asyncio.sleep(_READ_S)
                 self.check()
                 if now_s >= committed_s + interval_s:
                     committed_s = now_s
-                    await self.holdings.beat()
+                    await self.holdings.heartbeat()
             except QuorumlogError as error:  # the next round tries again
                 log.debug("group %s: %s", self._options.group, error)
 
@@ -324,7 +324,7 @@ class Membership(Generic[H]):
 
     async def _follow_news(self) -> None:
         while True:
-            await self.holdings.follow(await self._news.get(), self._begin)
+            await self.holdings.on_message(await self._news.get(), self._begin)
 
     # A blocked event loop.
 

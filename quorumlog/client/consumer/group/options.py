@@ -78,7 +78,7 @@ class GroupOptions:
         for name in ("on_assigned", "on_revoked", "on_lost", "on_gap"):
             callback(name, getattr(self, name))
 
-    def told_of_gap(self, partition: TopicPartition, first: int, after: int) -> None:
+    def report_gap(self, partition: TopicPartition, first: int, after: int) -> None:
         """Call `on_gap`, or log a warning, for records that retention deleted before the group read them."""
         place = f"{partition.topic}/{partition.partition}"
         log.warning(

@@ -36,7 +36,7 @@ _CLAIM_AGAIN: Final = Backoff(first_s=0.2, most_s=5.0)  # in the program's own d
 _ASSIGNING_S: Final = 3.0  # a leader gathers members for up to two seconds before it assigns partitions
 _SOUGHT: Final = re.compile(f"{SOUGHT}([0-9]+)")
 
-_Grant = service_pb2.GroupOffset
+_Assignment = service_pb2.GroupOffset
 _Value = TypeVar("_Value")
 
 
@@ -70,10 +70,10 @@ class MemberPartitions:
         self._reading = reading
         self._stream = stream
         self._wake = wake
-        self._grants: dict[TopicPartition, _Grant] = {}  # currently owned
+        self._assignments: dict[TopicPartition, _Assignment] = {}  # currently owned
         self._committed: dict[TopicPartition, int] = {}
         self._landed: dict[tuple[int, int], tuple[int, int]] = {}  # by transactions: place -> grant, offset
-        self._returning: dict[TopicPartition, _Grant] = {}  # being released
+        self._returning: dict[TopicPartition, _Assignment] = {}  # being released
         self._abandoned: set[TopicPartition] = set()  # lost, with records that the user did not commit
         self._outcome: Callable[[], Awaitable[bool]] | None = None  # of a transaction: see failed()
         self._calling = asyncio.Lock()  # one callback at a time
@@ -83,30 +83,32 @@ class MemberPartitions:
             options.offsets._on_fenced = self._undone  # type: ignore[union-attr]
 
     def __bool__(self) -> bool:
-        return bool(self._grants)
+        return bool(self._assignments)
 
     # For the membership.
 
-    def say_held(self, join: service_pb2.MemberJoin) -> None:
-        join.held.extend(self.grants)
+    def fill_join(self, join: service_pb2.MemberJoin) -> None:
+        join.held.extend(self.assignments)
 
-    async def follow(
+    async def on_message(
         self, message: service_pb2.GroupMessage, begin: Callable[[Coroutine[Any, Any, None]], object]
     ) -> None:
         kind = message.WhichOneof("message")
         if kind == "give":
             await self.take(message.give)
         elif kind == "give_back":
-            begin(self.give_back(places(message.give_back)))
+            begin(self.release(places(message.give_back)))
         elif kind == "lost":
             await self.lose(places(message.lost))
 
-    async def beat(self) -> None:
+    async def heartbeat(self) -> None:
         """Commit the processed records, if there are new ones."""
         if self.options.commit == "after":
             offsets = self._news(self._reading.done(self._read))
             with self._settling(offsets, alone=True):
-                await self._commit({partition: self._grants[partition] for partition in offsets}, offsets)
+                await self._commit(
+                    {partition: self._assignments[partition] for partition in offsets}, offsets
+                )
 
     def disconnected(self) -> None:
         """Do nothing: the assignment outlives a stream."""
@@ -114,14 +116,14 @@ class MemberPartitions:
     def end(self) -> None:
         """Do nothing: there is no state to clean up."""
 
-    async def say_last(self, leave: service_pb2.MemberLeave) -> None:
+    async def prepare_leave(self, leave: service_pb2.MemberLeave) -> None:
         """Commit the processed records in the same message that leaves the group."""
         leave.offsets.extend(self.last_commits())
 
     @property
-    def grants(self) -> list[service_pb2.GroupOffset]:
+    def assignments(self) -> list[service_pb2.GroupOffset]:
         """The assignments in use. The leader sends any others again."""
-        return [self._grants[partition] for partition in self._read]
+        return [self._assignments[partition] for partition in self._read]
 
     @property
     def unprocessed(self) -> int:
@@ -132,10 +134,12 @@ class MemberPartitions:
     @property
     def _read(self) -> Collection[TopicPartition]:
         """The partitions whose positions are valid. There are none between a fenced save and the rewind."""
-        return () if self._is_undone else self._reading.partitions & self._grants.keys()
+        return () if self._is_undone else self._reading.partitions & self._assignments.keys()
 
     def _is_read(self, partition: TopicPartition) -> bool:
-        return not self._is_undone and partition in self._grants and partition in self._reading.partitions
+        return (
+            not self._is_undone and partition in self._assignments and partition in self._reading.partitions
+        )
 
     async def is_idle(self) -> bool:
         """Ask the leader to confirm that this consumer has nothing left to read. Raises Unavailable."""
@@ -161,29 +165,29 @@ class MemberPartitions:
 
     async def take(self, given: service_pb2.PartitionsGiven) -> None:
         """Start reading the partitions that the leader has assigned."""
-        grants = dict(zip(places(given), given.partitions, strict=True))
+        assignments = dict(zip(places(given), given.partitions, strict=True))
         token = Token(given.token)
-        if self.options.offsets is not None and not await self._claim(self.options.offsets, grants):
+        if self.options.offsets is not None and not await self._claim(self.options.offsets, assignments):
             return
-        for grant in grants.values():
-            granted_at, landed = self._landed.get((grant.topic_id, grant.partition), (0, 0))
-            if granted_at == grant.granted_at:  # a repeat: the leader had not yet seen this assignment
-                grant.offset = max(grant.offset, landed)
-        self._abandon(grants)  # the group's offsets were reset
+        for assignment in assignments.values():
+            granted_at, landed = self._landed.get((assignment.topic_id, assignment.partition), (0, 0))
+            if granted_at == assignment.granted_at:  # a repeat: the leader had not yet seen this assignment
+                assignment.offset = max(assignment.offset, landed)
+        self._abandon(assignments)  # the group's offsets were reset
         self._reading.add(given.partitions, token)
-        self._grants |= grants
-        self._committed |= {partition: grant.offset for partition, grant in grants.items()}
-        await self._call(self.options.on_assigned, grants)
+        self._assignments |= assignments
+        self._committed |= {partition: assignment.offset for partition, assignment in assignments.items()}
+        await self._call(self.options.on_assigned, assignments)
         # The callback may have been slow: some partitions may have been lost or reassigned since.
-        self._reading.start(_kept(grants, self._grants))
+        self._reading.start(_kept(assignments, self._assignments))
         self._wake()
 
-    async def _claim(self, store: OffsetStore, grants: Mapping[TopicPartition, _Grant]) -> bool:
+    async def _claim(self, store: OffsetStore, assignments: Mapping[TopicPartition, _Assignment]) -> bool:
         """Resume at the offsets in the offset store. Return False if another consumer owns the partitions."""
-        self._reading.hold(grants)
-        while self._reading.is_in_hand(grants):  # noqa: ASYNC110
+        self._reading.hold(assignments)
+        while self._reading.is_in_flight(assignments):  # noqa: ASYNC110
             await asyncio.sleep(_LOOK_S)  # records in flight are saved under the previous assignment
-        claims = {partition: _claim_of(grant) for partition, grant in grants.items()}
+        claims = {partition: _claim_of(assignment) for partition, assignment in assignments.items()}
         failures = 0
         while True:
             try:
@@ -199,7 +203,7 @@ class MemberPartitions:
                 fences = {partition: claim.fence for partition, claim in claims.items()}
                 with suppress(errors.Unavailable, errors.PermissionDenied):
                     await history.check_refusal(self._connection, self.options.group, fences)
-                self._stream.break_off()  # on the next stream, the leader reports the owners
+                self._stream.abort()  # on the next stream, the leader reports the owners
                 return False
             except Exception as error:  # noqa: BLE001 - whatever the driver raises
                 failures += 1
@@ -212,38 +216,42 @@ class MemberPartitions:
                 break
             await asyncio.sleep(_LOOK_S)
         for partition, offset in stored.items():
-            grants[partition].offset = offset
+            assignments[partition].offset = offset
         return True
 
-    async def give_back(self, partitions: Iterable[TopicPartition]) -> None:
+    async def release(self, partitions: Iterable[TopicPartition]) -> None:
         """Wait for the records in flight, commit, and release the partitions."""
-        grants = {each: self._grants[each] for each in partitions if each in self._grants}
-        grants = {each: grant for each, grant in grants.items() if self._returning.get(each) is not grant}
-        self._returning |= grants
-        self._reading.hold(grants)
+        assignments = {each: self._assignments[each] for each in partitions if each in self._assignments}
+        assignments = {
+            each: assignment
+            for each, assignment in assignments.items()
+            if self._returning.get(each) is not assignment
+        }
+        self._returning |= assignments
+        self._reading.hold(assignments)
         try:
-            while self._reading.is_in_hand(_kept(grants, self._grants)):  # noqa: ASYNC110
+            while self._reading.is_in_flight(_kept(assignments, self._assignments)):  # noqa: ASYNC110
                 await asyncio.sleep(_LOOK_S)  # the user may be on a thread of its own
-            await self._call(self.options.on_revoked, _kept(grants, self._grants))
-            kept = _kept(grants, self._grants)
+            await self._call(self.options.on_revoked, _kept(assignments, self._assignments))
+            kept = _kept(assignments, self._assignments)
             self._abandon(kept)
             if kept:
                 commits = self._last_commits(kept)
                 self._reading.end(kept)  # first: a later commit that named them would be refused as a whole
                 await self._stream.commit(commits, release=True, keep=self.options.commit == "manual")
             for partition in kept:
-                del self._grants[partition]
+                del self._assignments[partition]
         except QuorumlogError as error:
             log.debug("group %s: failed to release partitions: %s", self.options.group, error)
-            self._reading.end(_kept(grants, self._grants))
-            self._stream.break_off()  # on the next stream, the leader reports their state
+            self._reading.end(_kept(assignments, self._assignments))
+            self._stream.abort()  # on the next stream, the leader reports their state
         finally:
-            for partition in _kept(grants, self._returning):
+            for partition in _kept(assignments, self._returning):
                 del self._returning[partition]
 
     def stop(self, partitions: Iterable[TopicPartition] | None = None) -> list[TopicPartition]:
         """Stop reading these partitions (default: all), and return them for lose()."""
-        lost = list(self._grants if partitions is None else partitions)
+        lost = list(self._assignments if partitions is None else partitions)
         self._abandon(lost)
         self._reading.end(lost)
         return lost
@@ -251,7 +259,7 @@ class MemberPartitions:
     async def lose(self, partitions: Iterable[TopicPartition] | None = None) -> None:
         """Drop these partitions (default: all) without committing, because others may own them by now."""
         lost = self.stop(partitions)
-        held = [partition for partition in lost if self._grants.pop(partition, None) is not None]
+        held = [partition for partition in lost if self._assignments.pop(partition, None) is not None]
         await self._call(self.options.on_lost, held)
 
     def last_commits(self) -> list[service_pb2.GroupOffset]:
@@ -260,14 +268,14 @@ class MemberPartitions:
             return []
         return self._last_commits(self._read)
 
-    def _last_commits(self, partitions: Collection[TopicPartition]) -> list[_Grant]:
+    def _last_commits(self, partitions: Collection[TopicPartition]) -> list[_Assignment]:
         """Return the offsets at which the next owner should begin if the partitions are released now."""
         offsets = self._committed  # not looked at for "manual"
         if self.options.commit == "after" and not self._is_undone:
             offsets = self._reading.done(partitions)
         elif self.options.commit == "before" and not self._is_undone:
             offsets = self._reading.positions(partitions)  # the count may exceed what the user has received
-        return [_commit_of(self._grants[partition], offsets[partition]) for partition in partitions]
+        return [_commit_of(self._assignments[partition], offsets[partition]) for partition in partitions]
 
     def _abandon(self, partitions: Iterable[TopicPartition]) -> None:
         """Record the partitions whose delivered records can no longer be committed."""
@@ -298,7 +306,7 @@ class MemberPartitions:
             self._check_abandoned()
             offsets = self._reading.positions(self._read)
         # A retry names the same assignments, so that it cannot undo a reset of the group's offsets.
-        grants = {partition: self._grant(partition) for partition in offsets}
+        assignments = {partition: self._assignment(partition) for partition in offsets}
         deadline_s = time.monotonic() + self._connection.options.request_timeout_ms / 1000
         retry = Retry(deadline_s, self._connection.random)
         unknown: errors.OutcomeUnknown | None = None
@@ -306,7 +314,7 @@ class MemberPartitions:
             async with self._committing:
                 while True:
                     try:
-                        return await self._commit(grants, offsets, is_explicit=True)
+                        return await self._commit(assignments, offsets, is_explicit=True)
                     except (errors.Unavailable, errors.OutcomeUnknown) as error:  # a repeat changes nothing
                         unknown = error if isinstance(error, errors.OutcomeUnknown) else unknown
                         pause_s = retry.after(error, time.monotonic())
@@ -317,24 +325,30 @@ class MemberPartitions:
 
     async def _commit(
         self,
-        grants: Mapping[TopicPartition, _Grant],
+        assignments: Mapping[TopicPartition, _Assignment],
         offsets: Mapping[TopicPartition, int],
         *,
         is_explicit: bool = False,
     ) -> None:
         """Make one attempt to commit. `is_explicit` is set if the application requested it."""
-        if not grants:
+        if not assignments:
             return
         await self._stream.commit(
-            [_commit_of(grant, offsets[partition]) for partition, grant in grants.items()]
+            [_commit_of(assignment, offsets[partition]) for partition, assignment in assignments.items()]
         )
-        kept = {partition: offsets[partition] for partition in _kept(grants, self._grants)}
+        kept = {partition: offsets[partition] for partition in _kept(assignments, self._assignments)}
         self._committed |= kept
         if is_explicit:
             self._reading.confirm(kept)
-        for partition, grant in grants.items():
-            if (grant.topic_id, grant.partition) in self._landed:  # this commit is newer, also if it is lower
-                self._landed[grant.topic_id, grant.partition] = grant.granted_at, offsets[partition]
+        for partition, assignment in assignments.items():
+            if (
+                assignment.topic_id,
+                assignment.partition,
+            ) in self._landed:  # this commit is newer, also if it is lower
+                self._landed[assignment.topic_id, assignment.partition] = (
+                    assignment.granted_at,
+                    offsets[partition],
+                )
 
     def _settling(
         self, offsets: Mapping[TopicPartition, int], *, alone: bool = False
@@ -346,29 +360,31 @@ class MemberPartitions:
         topics = list(dict.fromkeys(partition.topic for partition in offsets))
         return tracing.settling("commit", topics, self.options.group, alone=alone)
 
-    async def sought(self, partition: TopicPartition, before: int) -> None:
+    async def on_seek(self, partition: TopicPartition, before: int) -> None:
         """Commit the position after a seek. Raises GroupFenced, InvalidRequest, Unavailable.
 
         If that fails, the consumer returns to the position `before`.
         """
-        grant = self._grants.get(partition)
+        assignment = self._assignments.get(partition)
         self._reading.moved(partition)
-        if grant is not None:
-            self._landed.pop((grant.topic_id, grant.partition), None)
+        if assignment is not None:
+            self._landed.pop((assignment.topic_id, assignment.partition), None)
         try:
             await self.commit({partition: self._reading.position(partition)})
         except BaseException:
-            if self._grants.get(partition) is grant:
-                self._reading.go_back(partition, before)
+            if self._assignments.get(partition) is assignment:
+                self._reading.rewind(partition, before)
             raise
 
-    def positions(self) -> dict[TopicPartition, tuple[_Grant, int]]:
-        """Return the current positions, for `given_out`."""
+    def positions(self) -> dict[TopicPartition, tuple[_Assignment, int]]:
+        """Return the current positions, for `on_delivered`."""
         if self.options.commit != "before":
             return {}
-        return {each: (self._grants[each], at) for each, at in self._reading.positions(self._read).items()}
+        return {
+            each: (self._assignments[each], at) for each, at in self._reading.positions(self._read).items()
+        }
 
-    async def given_out(self, before: Mapping[TopicPartition, tuple[_Grant, int]]) -> None:
+    async def on_delivered(self, before: Mapping[TopicPartition, tuple[_Assignment, int]]) -> None:
         """Record that records are being delivered. With commit="before", commit them now.
 
         `before` has the positions before the records were taken. Raises GroupFenced, Unavailable and others;
@@ -379,15 +395,15 @@ class MemberPartitions:
         try:
             await self.commit(self._news({each: self._reading.taken(each) for each in self._read}))
         except BaseException:
-            for partition, (grant, offset) in before.items():
-                if self._grants.get(partition) is grant:
-                    self._reading.go_back(partition, offset)
+            for partition, (assignment, offset) in before.items():
+                if self._assignments.get(partition) is assignment:
+                    self._reading.rewind(partition, offset)
             raise
 
     async def committed(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int | None]:
         """Return the committed offsets of these partitions, by default the assigned ones."""
-        if self._grants.keys() >= set(partitions):
-            return {partition: self._committed[partition] for partition in partitions or self._grants}
+        if self._assignments.keys() >= set(partitions):
+            return {partition: self._committed[partition] for partition in partitions or self._assignments}
         return await self._asked(partitions)
 
     async def _asked(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int | None]:
@@ -415,11 +431,11 @@ class MemberPartitions:
             problem = f"{names}: the assignment was lost before the commit; the records will be redelivered"
             raise errors.GroupFenced(f"group {self.options.group}: {problem}")
 
-    def _grant(self, partition: TopicPartition) -> _Grant:
-        if partition not in self._grants:
+    def _assignment(self, partition: TopicPartition) -> _Assignment:
+        if partition not in self._assignments:
             place = f"{partition.topic}/{partition.partition}"
             raise errors.GroupFenced(f"group {self.options.group}: {place} is not assigned to this consumer")
-        return self._grants[partition]
+        return self._assignments[partition]
 
     # Transactions with the offsets of this consumer.
 
@@ -428,7 +444,7 @@ class MemberPartitions:
         return {
             partition: self._committed[partition]
             for partition, fence in fences.items()
-            if self._is_read(partition) and self._grants[partition].granted_at == fence
+            if self._is_read(partition) and self._assignments[partition].granted_at == fence
         }
 
     def may_keep(self, fences: Mapping[TopicPartition, int]) -> bool:
@@ -439,7 +455,7 @@ class MemberPartitions:
         """Return whether these partitions' topics still exist and are readable. Raises Unavailable."""
         if len(self.committed_under(fences)) < len(fences):
             return False
-        for topic, topic_id in {each.topic: self._grants[each].topic_id for each in fences}.items():
+        for topic, topic_id in {each.topic: self._assignments[each].topic_id for each in fences}.items():
             if await why_unreadable(self._connection, topic, topic_id):
                 return False
         return True
@@ -450,7 +466,7 @@ class MemberPartitions:
 
     async def commit_gaps(self) -> None:
         """Commit past offsets that have no records. All delivered records must already be committed."""
-        if offsets := self._news(self.positions_in(self._grants)):
+        if offsets := self._news(self.positions_in(self._assignments)):
             with suppress(errors.GroupFenced, errors.OutcomeUnknown):
                 await self.commit(offsets)
 
@@ -458,7 +474,7 @@ class MemberPartitions:
         """Redeliver the uncommitted records of these partitions."""
         for partition, position in self.positions_in(partitions).items():
             if position != self._committed[partition]:
-                self._reading.go_back(partition, self._committed[partition])
+                self._reading.rewind(partition, self._committed[partition])
 
     def for_transaction(
         self, offsets: Mapping[TopicPartition, int] | None = None
@@ -477,21 +493,21 @@ class MemberPartitions:
         return pb.GroupCommit(
             group_id=self._stream.group_id,
             member_id=self._stream.member_id,
-            offsets=[_commit_of(self._grants[partition], offsets[partition]) for partition in news],
+            offsets=[_commit_of(self._assignments[partition], offsets[partition]) for partition in news],
         )
 
-    def landed(self, commit: service_pb2.GroupCommit | None) -> None:
+    def on_committed(self, commit: service_pb2.GroupCommit | None) -> None:
         """Record the offsets that a transaction has committed."""
         self._outcome = None
         found = {} if commit is None else {_key(offset): offset.offset for offset in commit.offsets}
         self._landed |= {(topic, number): (at, offset) for (topic, number, at), offset in found.items()}
-        for partition, grant in self._grants.items():
-            offset = found.get(_key(grant))
+        for partition, assignment in self._assignments.items():
+            offset = found.get(_key(assignment))
             if offset is None:
                 continue
             self._committed[partition] = offset
             if self._is_read(partition) and self._reading.position(partition) < offset:
-                self._reading.go_back(partition, offset)  # it was lost and reassigned meanwhile
+                self._reading.rewind(partition, offset)  # it was lost and reassigned meanwhile
 
     def failed(self, outcome: Callable[[], Awaitable[bool]] | None) -> None:
         """Redeliver the records of a failed transaction. If its outcome is unknown, `outcome` resolves it."""
@@ -500,7 +516,7 @@ class MemberPartitions:
             self._abandoned.clear()
         for partition in list(self._read):
             offset = self._committed[partition] if outcome is None else self._reading.position(partition)
-            self._reading.go_back(partition, offset)
+            self._reading.rewind(partition, offset)
 
     def _undone(self) -> None:
         """Request a rewind to the offset store before the next delivery. Any thread may call this."""
@@ -511,7 +527,7 @@ class MemberPartitions:
         """Resolve the outcome of the last transaction. Call this before delivering more records."""
         if self._is_undone:
             self._is_undone = False
-            self._stream.break_off()  # the leader reassigns the partitions, and they are claimed again
+            self._stream.abort()  # the leader reassigns the partitions, and they are claimed again
             await self.lose()
         outcome = self._outcome
         if outcome is None:
@@ -532,27 +548,36 @@ def places(given: service_pb2.PartitionsGiven) -> list[TopicPartition]:
 
 
 def _kept(
-    grants: Mapping[TopicPartition, _Value], present: Mapping[TopicPartition, _Value]
+    assignments: Mapping[TopicPartition, _Value], present: Mapping[TopicPartition, _Value]
 ) -> list[TopicPartition]:
     """Return the partitions that still have the same assignment."""
-    return [partition for partition, grant in grants.items() if present.get(partition) is grant]
+    return [
+        partition for partition, assignment in assignments.items() if present.get(partition) is assignment
+    ]
 
 
-def _key(grant: _Grant) -> tuple[int, int, int]:
-    return grant.topic_id, grant.partition, grant.granted_at
+def _key(assignment: _Assignment) -> tuple[int, int, int]:
+    return assignment.topic_id, assignment.partition, assignment.granted_at
 
 
-def _claim_of(grant: _Grant) -> Claim:
-    claim = DetailedClaim(grant.granted_at, grant.offset, f"{grant.topic_id}/{grant.created_ms}")
-    claim.restored_ends = tuple(each for each in grant.restored_ends.items() if each[0] <= grant.granted_at)
-    mark = _SOUGHT.fullmatch(grant.metadata)
-    if mark is not None and int(mark[1]) <= grant.granted_at:
+def _claim_of(assignment: _Assignment) -> Claim:
+    claim = DetailedClaim(
+        assignment.granted_at, assignment.offset, f"{assignment.topic_id}/{assignment.created_ms}"
+    )
+    claim.restored_ends = tuple(
+        each for each in assignment.restored_ends.items() if each[0] <= assignment.granted_at
+    )
+    mark = _SOUGHT.fullmatch(assignment.metadata)
+    if mark is not None and int(mark[1]) <= assignment.granted_at:
         claim.sought_at = int(mark[1])
     return claim
 
 
-def _commit_of(grant: _Grant, offset: int) -> _Grant:
+def _commit_of(assignment: _Assignment, offset: int) -> _Assignment:
     """Return the protobuf message that commits an offset under an assignment."""
     return pb.GroupOffset(
-        topic_id=grant.topic_id, partition=grant.partition, offset=offset, granted_at=grant.granted_at
+        topic_id=assignment.topic_id,
+        partition=assignment.partition,
+        offset=offset,
+        granted_at=assignment.granted_at,
     )

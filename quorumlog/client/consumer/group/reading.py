@@ -20,10 +20,10 @@ class GroupReading:
     A record counts as processed when the user requests the next one.
     """
 
-    def __init__(self, core: ConsumerCore[Any, Any], follow: Callable[[], None], on_gap: OnGap) -> None:
-        """`follow` carries out the core's effects."""
+    def __init__(self, core: ConsumerCore[Any, Any], run_effects: Callable[[], None], on_gap: OnGap) -> None:
+        """`run_effects` carries out the core's effects."""
         self._core = core
-        self._follow = follow
+        self._run_effects = run_effects
         self._on_gap = on_gap
         self._halted: set[TopicPartition] = set()  # by hold(), not by the user
         # The delivery in flight when the position last changed.
@@ -52,7 +52,7 @@ class GroupReading:
         """Start fetching these partitions, except those that the user has paused."""
         for partition in partitions:
             self._core.start(partition)
-        self._follow()
+        self._run_effects()
 
     def hold(self, partitions: Iterable[TopicPartition]) -> None:
         """Stop delivering records of these partitions, but keep their positions."""
@@ -60,20 +60,20 @@ class GroupReading:
             if partition not in self._core.paused:
                 self._halted.add(partition)
             self._core.pause(partition)
-        self._follow()
+        self._run_effects()
 
     def end(self, partitions: Iterable[TopicPartition]) -> None:
         """Unassign these partitions."""
         for each in self._core.revoke([each for each in partitions if each in self._core.cursors]):
             self._before.pop(each, None)  # it may hold a whole batch
             self._confirmed.pop(each, None)
-        self._follow()
+        self._run_effects()
 
-    def go_back(self, partition: TopicPartition, offset: int) -> None:
+    def rewind(self, partition: TopicPartition, offset: int) -> None:
         """Deliver a partition from `offset`, even if records repeat, and clear it from the handover."""
         if partition in self._core.cursors:
             self._core.seek(self._core.cursors[partition].at(offset))
-            self._follow()
+            self._run_effects()
 
     def withdraw(self) -> None:
         """Discard the records that wait for the user, whose next call then reaches the event loop."""
@@ -88,7 +88,7 @@ class GroupReading:
         """Record an explicit commit: the records before these offsets are processed, even within a batch."""
         self._confirmed.update(offsets)
 
-    def is_in_hand(self, partitions: Iterable[TopicPartition]) -> bool:
+    def is_in_flight(self, partitions: Iterable[TopicPartition]) -> bool:
         """Return whether the user is processing a record from one of these partitions."""
         return not _first_offsets(self._core.handover.given).keys().isdisjoint(partitions)
 
@@ -99,10 +99,12 @@ class GroupReading:
         """
         offsets = self.positions(partitions)
         given = self._core.handover.given
-        for place, in_hand in _first_offsets(given).items():
+        for place, in_flight in _first_offsets(given).items():
             partition = TopicPartition(*place)
             if partition in offsets and given is not self._before[partition]:
-                offsets[partition] = min(offsets[partition], max(in_hand, self._confirmed.get(partition, 0)))
+                offsets[partition] = min(
+                    offsets[partition], max(in_flight, self._confirmed.get(partition, 0))
+                )
         return offsets
 
     def positions(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:

@@ -44,8 +44,8 @@ class MemberStream:
         self._silence: asyncio.Timeout | None = None  # the timeout that ends an idle stream
         self._timer: asyncio.TimerHandle | None = None  # makes it expire
         self._is_broken_off = False
-        self._beats: deque[float] = deque()  # send times of the unacknowledged heartbeats
-        self._saying = asyncio.Lock()
+        self._heartbeats: deque[float] = deque()  # send times of the unacknowledged heartbeats
+        self._sending = asyncio.Lock()
         self._commits: dict[int, asyncio.Future[service_pb2.MemberCommitted]] = {}
         self._next_number = 1
 
@@ -61,13 +61,13 @@ class MemberStream:
         try:
             async with asyncio.timeout(None) as silence:
                 self._silence, self._is_broken_off = silence, False
-                self._wait_for(self._patience_s)
+                self._wait_for(self._timeout_s)
                 joined_s = time.monotonic()
                 await stream.write(pb.MemberMessage(join=join).SerializeToString())
                 while (message := await stream.read()) is not None:
-                    self._wait_for(self._patience_s)
+                    self._wait_for(self._timeout_s)
                     if message.HasField("welcome"):
-                        self._connection.good(target)
+                        self._connection.record_success(target)
                         self.group_id, self.member_id = message.welcome.group_id, message.welcome.member_id
                         self.heartbeat_s = message.welcome.heartbeat_ms / 1000
                         self.alive_s, self.joined_s = joined_s, asyncio.get_running_loop().time()
@@ -78,15 +78,15 @@ class MemberStream:
                         self._sort(message)
         except TimeoutError:
             error = lost(target.address, "heartbeat timed out")
-            self._connection.bad(target, error)
+            self._connection.record_failure(target, error)
             raise error from None
         except QuorumlogError as error:
-            self._connection.bad(target, error)
+            self._connection.record_failure(target, error)
             raise
         finally:
             self._end(stream)
 
-    def break_off(self) -> None:
+    def abort(self) -> None:
         """End the stream as if the connection had broken."""
         if self._silence is not None and not self._is_broken_off:
             self._silence.reschedule(asyncio.get_running_loop().time())
@@ -94,16 +94,16 @@ class MemberStream:
 
     async def subscribe(self, join: service_pb2.MemberJoin) -> None:
         """Change the subscription. If this raises Unavailable, the next stream will carry the change."""
-        await self.say(pb.MemberMessage(join=join))
+        await self.send(pb.MemberMessage(join=join))
 
-    async def beat(self, busy_s: float) -> None:
+    async def heartbeat(self, busy_s: float) -> None:
         """Send a heartbeat if the stream is open. Raises Unavailable.
 
         `busy_s` is the time since the application last polled.
         """
         if self._open is not None:
-            self._beats.append(time.monotonic())
-            await self.say(pb.MemberMessage(alive=pb.MemberAlive(busy_ms=int(busy_s * 1000))))
+            self._heartbeats.append(time.monotonic())
+            await self.send(pb.MemberMessage(alive=pb.MemberAlive(busy_ms=int(busy_s * 1000))))
 
     async def commit(
         self, offsets: Iterable[service_pb2.GroupOffset], *, release: bool = False, keep: bool = False
@@ -116,7 +116,7 @@ class MemberStream:
         commit = pb.MemberCommit(number=number, release=release, keep=keep, offsets=offsets)
         answered = self._commits[number] = asyncio.get_running_loop().create_future()
         try:
-            await self.say(pb.MemberMessage(commit=commit))
+            await self.send(pb.MemberMessage(commit=commit))
             committed = await answered
         finally:
             self._commits.pop(number, None)
@@ -124,14 +124,14 @@ class MemberStream:
             failure = committed.failure
             raise refusal(failure.reason, failure.message, failure.metadata)
 
-    async def say(self, message: service_pb2.MemberMessage) -> None:
+    async def send(self, message: service_pb2.MemberMessage) -> None:
         """Send a message. Raises Unavailable."""
-        async with self._saying:  # gRPC ends a stream with two writes at the same time
+        async with self._sending:  # gRPC ends a stream with two writes at the same time
             if self._open is None or not await self._open.write(message.SerializeToString()):
                 raise errors.Unavailable(f"group {self.group}: not connected to the leader")
 
     @property
-    def _patience_s(self) -> float:
+    def _timeout_s(self) -> float:
         """The stream's idle timeout, which leaves half of the lease for reconnecting to the leader."""
         return self._lease_s / 2
 
@@ -143,9 +143,9 @@ class MemberStream:
         def expire() -> None:
             # A blocked event loop may have caused the silence.
             if may_extend and loop.time() > due_s + LATE_S:
-                self._wait_for(self._patience_s / 3, may_extend=False)
+                self._wait_for(self._timeout_s / 3, may_extend=False)
             else:
-                self.break_off()
+                self.abort()
 
         if self._timer is not None:
             self._timer.cancel()
@@ -153,10 +153,10 @@ class MemberStream:
 
     def _sort(self, message: service_pb2.GroupMessage) -> None:
         if message.HasField("alive"):
-            self.alive_s = self._beats.popleft()
+            self.alive_s = self._heartbeats.popleft()
         elif message.HasField("committed"):
             if message.committed.token:
-                self._connection.saw(message.committed.token)
+                self._connection.observe_token(message.committed.token)
             waiting = self._commits.get(message.committed.number)
             if waiting is not None and not waiting.done():
                 waiting.set_result(message.committed)
@@ -167,7 +167,7 @@ class MemberStream:
         if self._timer is not None:
             self._timer.cancel()
         self._open = self._silence = self._timer = None
-        self._beats.clear()
+        self._heartbeats.clear()
         for waiting in self._commits.values():
             if not waiting.done():
                 waiting.set_exception(errors.OutcomeUnknown("the connection to the leader was lost"))

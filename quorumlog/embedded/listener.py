@@ -45,8 +45,8 @@ class LocalCall:
     may_forward: Final = True
     owner: Final = "embedded"  # the only caller
 
-    def __init__(self, front: LocalFront, cluster: Cluster, timeout_s: float | None = None) -> None:
-        self._front = front
+    def __init__(self, listener: LocalListener, cluster: Cluster, timeout_s: float | None = None) -> None:
+        self._listener = listener
         self._cluster = cluster
         self._until_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
 
@@ -63,9 +63,9 @@ class LocalCall:
         """Do nothing: buffer space is always available in-process."""
 
     def admit(self, method: Method, request: bytes) -> None:
-        if self._front.is_read_only and not method.is_read_only:
+        if self._listener.is_read_only and not method.is_read_only:
             raise Refusal(Reason.BAD_REQUEST, _READ_ONLY)
-        self._front.runner().admit(*self._cluster)
+        self._listener.runner().admit(*self._cluster)
 
     async def respond(self, response: bytes | None) -> None:
         """Do nothing: the runner returns the response."""
@@ -77,7 +77,7 @@ class LocalCall:
         """Do nothing: the call holds no resources."""
 
 
-class LocalFront:
+class LocalListener:
     """Passes in-process calls to the node, as its ListenerProvider and Listener. Used on one event loop.
 
     - Calls are accepted between `serve` and `stop`, until `fail`, which completes `failure`.

@@ -46,22 +46,24 @@ EVENTS: dict[str, Callable[[ProducerCore], object]] = {
     "expired": lambda core: core.expire(1000.0),
     "closed": lambda core: core.fail_all(errors.ClientClosed("closed")),
     "fenced": lambda core: core.end(errors.ProducerFenced("fenced")),
-    "flushed": lambda core: core.hasten(),
+    "flushed": lambda core: core.skip_linger(),
     "a record": lambda core: core.add("t", 0, b"second", None, (), 7, 1.0),
     "values": lambda core: core.add_values("t", 0, [b"second"], 6, 7, 1.0),
 }
 
 
-def transcript(event: Callable[[ProducerCore], object], *, is_lone: bool) -> list[object]:
+def transcript(event: Callable[[ProducerCore], object], *, is_fast_path: bool) -> list[object]:
     core = ProducerCore(ProducerOptions(), lambda: 0.0)
     core.on_identity(5, 1)
     core.add("t", 0, b"first", None, (), 7, 0.0)
     core.next_request(0.0)
     respond(core, 1)
     outcomes: list[Any] = []
-    if is_lone:
+    if is_fast_path:
         size = buffered_size(core.check_size(b"v", b"k", HEADERS), HEADERS)
-        request = core.lone_request("t", 0, (b"v", b"k", HEADERS, 7, size, 1.0), 1.0, 50, outcomes.append)
+        request = core.fast_path_request(
+            "t", 0, (b"v", b"k", HEADERS, 7, size, 1.0), 1.0, 50, outcomes.append
+        )
     else:
         outcomes.append(core.add("t", 0, b"v", b"k", HEADERS, 7, 1.0)[0])
         request = core.next_request(1.0, 50)
@@ -78,7 +80,7 @@ def transcript(event: Callable[[ProducerCore], object], *, is_lone: bool) -> lis
 
 @pytest.mark.parametrize("event", EVENTS)
 def test_whatever_happens_next_the_core_acts_as_for_a_batch(event: str) -> None:
-    assert transcript(EVENTS[event], is_lone=True) == transcript(EVENTS[event], is_lone=False)
+    assert transcript(EVENTS[event], is_fast_path=True) == transcript(EVENTS[event], is_fast_path=False)
 
 
 @pytest.fixture
@@ -90,7 +92,7 @@ async def wired() -> AsyncIterator[FakeCluster]:
 async def sending_alone(producer: AsyncProducer, value: bytes) -> asyncio.Future[Any]:
     sending = asyncio.ensure_future(producer.send("one", value))
     await asyncio.sleep(0)
-    assert producer._core._lone is not None
+    assert producer._core._fast_path is not None
     return sending
 
 
