@@ -51,7 +51,7 @@ def test_very_many_messages_take_no_memory() -> None:
     handler = output._Folding(io.StringIO(), lambda: 1.0)
     for number in range(output.FOLDED_MAX + 10):
         handler.handle(record("%d", number))
-    assert len(handler._said) <= output.FOLDED_MAX
+    assert len(handler._logged) <= output.FOLDED_MAX
 
 
 def test_json_names_the_kind_of_event() -> None:
