@@ -1,12 +1,11 @@
 """Commands: the operations of a command take effect together, or not at all.
 
-    repeat?   its first results, whatever has changed since: a retry must not be refused by its own success
-    check     every operation, as if those before it in the command had been applied; the first refusal is the
-              result of the whole command
-    apply     every operation
+1. If the command is a repeat, return its first results: a retry must not be refused by its own success.
+2. Check every operation, as if those before it had been applied. The first refusal fails the whole command.
+3. Apply every operation.
 
-A command is a repeat if its transaction says so. Without one it is if it has appends, all of them exact
-repeats, and nothing else but guards.
+A transaction is recognized as a repeat by its number. Any other command is a repeat if it consists of
+appends that are all exact repeats, and optionally guards.
 """
 
 from __future__ import annotations
@@ -75,7 +74,7 @@ class Commands:
             steps = [step]
         else:
             steps = [self._step(operation, context) for operation in operations]
-            _check_places(steps, context)
+            _check_positions(steps, context)
         if steps and (first := _first_results(steps, context)) is not None:
             return first
         findings = _check(steps, context)
@@ -101,7 +100,7 @@ class Commands:
         return handler, message, body
 
 
-def _check_places(steps: Sequence[_Step], context: Context) -> None:
+def _check_positions(steps: Sequence[_Step], context: Context) -> None:
     """Raise UnknownEntry if these operations cannot share a command; this build never proposes that."""
     places = [handler.place for handler, _, _ in steps]
     if (

@@ -78,9 +78,9 @@ class TopicSettings(NamedTuple):
 
     def to_state(self) -> entry_pb2.TopicSettings | None:
         """Return the non-default settings in their snapshot form, or None if there are none."""
-        usual = UNLIMITED._asdict()
-        special = {name: value for name, value in self._asdict().items() if value != usual[name]}
-        return entry_pb2.TopicSettings(**special) if special else None
+        defaults = UNLIMITED._asdict()
+        overrides = {name: value for name, value in self._asdict().items() if value != defaults[name]}
+        return entry_pb2.TopicSettings(**overrides) if overrides else None
 
 
 UNLIMITED: Final = TopicSettings()

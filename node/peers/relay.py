@@ -79,7 +79,7 @@ class _Relay:
         stream: StreamCallable = channel.stream_stream(method)
         self._leader = stream(timeout=None if left_s == math.inf else left_s, metadata=forwarded(call))
         self._sent = 0
-        self._answered = 0
+        self._responded = 0
         self._sender: asyncio.Task[None] | None = None
         self._failure: Exception | None = None  # the error from reading the caller's requests
 
@@ -94,7 +94,7 @@ class _Relay:
             # gRPC's EOF, which ends the leader's stream, is not a bytes object.
             while isinstance(response := await self._leader.read(), bytes):
                 await self._call.write(response)
-                self._answered += 1
+                self._responded += 1
                 if self._spans is not None:
                     self._spans.answered()
         except grpc.aio.AioRpcError as error:
@@ -157,7 +157,7 @@ class _Relay:
 
     def _translate_error(self, refusal: Refusal) -> Exception:
         """Translate a stream error. If every request has its response, no outcome is unknown."""
-        if refusal.refused.reason is not Reason.OUTCOME_UNKNOWN or self._sent != self._answered:
+        if refusal.refused.reason is not Reason.OUTCOME_UNKNOWN or self._sent != self._responded:
             return refusal
         if self._is_stopped:
             return not_leader(self._consensus)

@@ -1,4 +1,4 @@
-"""A produce stream's lone request bypasses the tasks; whatever comes between, responses keep their order.
+"""A produce stream's fast path bypasses the tasks; whatever comes between, responses keep their order.
 
 A reader at the tail is served without its task, too.
 """
@@ -70,7 +70,7 @@ async def stream(start_node):
     await wire.close()
 
 
-async def test_requests_that_follow_a_lone_one_are_answered_after_it(stream):
+async def test_requests_that_follow_a_fast_path_one_are_answered_after_it(stream):
     await stream.hold(1, 2, 3)
     stream.engine.release()
     assert [await stream.result() for _ in range(3)] == [(1, 0), (2, 1), (3, 2)]
@@ -80,7 +80,7 @@ async def test_requests_that_follow_a_lone_one_are_answered_after_it(stream):
     assert stream.submitted == 2
 
 
-async def test_a_lone_request_gets_every_kind_of_refusal_and_the_stream_continues(stream):
+async def test_a_fast_path_request_gets_every_kind_of_refusal_and_the_stream_continues(stream):
     good = batch_of("orders", [b"x"])
     for batch, reason in [
         (batch_of("nowhere", [b"x"]), "UNKNOWN_TOPIC"),
@@ -97,7 +97,7 @@ async def test_a_lone_request_gets_every_kind_of_refusal_and_the_stream_continue
     assert await stream.result() == (3, 0)
 
 
-async def test_a_stream_that_the_client_ends_still_answers_its_lone_request(stream):
+async def test_a_stream_that_the_client_ends_still_answers_its_fast_path_request(stream):
     await stream.hold(1)
     stream.wire.send(Kind.END, 1)
     stream.wire.send(Kind.PING, 0)
@@ -107,7 +107,7 @@ async def test_a_stream_that_the_client_ends_still_answers_its_lone_request(stre
     assert (await stream.wire.read()).kind == Kind.END
 
 
-async def test_a_leader_that_steps_down_answers_its_lone_request_first(stream):
+async def test_a_leader_that_steps_down_answers_its_fast_path_request_first(stream):
     await stream.hold(1)
     stream.engine.follow("n2", "127.0.0.1:1")
     stream.wire.send(Kind.PING, 0)
@@ -143,7 +143,7 @@ async def test_a_reader_at_the_tail_gets_each_batch_once_whether_it_is_woken_or_
     assert (await wire.failure()).reason == "UNKNOWN_TOPIC"
 
 
-async def test_a_revoked_grant_stops_lone_requests_and_readers_at_the_tail(start_node, tmp_path, monkeypatch):
+async def test_a_revoked_grant_stops_the_fast_paths_of_writers_and_readers(start_node, tmp_path, monkeypatch):
     monkeypatch.setattr(grants, "_RECHECK_S", 0.0)
     authority, table = TestAuthority(tmp_path), tmp_path / "grants.toml"
     admin = '[[grant]]\nclients = ["admin"]\nroles = ["admin", "produce", "consume"]\n'
